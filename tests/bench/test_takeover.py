@@ -1,63 +1,52 @@
-"""`status` and a scale-out, against c752bf22 on a platform that it built."""
+"""`status` and a scale-out against c752bf22. Each version has its own platform from `init`, and they take turns."""
 
 import time
-from pathlib import Path
+from collections.abc import Iterator
+from contextlib import ExitStack
 from statistics import median
 
 import pytest
 
 from tests.bench.bench_lab import Tell
-from tests.lab.test_first_day import Terminal
-from tests.lab.test_takeover import EarlierPlatform, earlier, take_over
-
-__all__ = ["earlier"]
+from tests.lab.test_first_day import Terminal, empty_cluster
+from tests.lab.test_takeover import EARLIER, check_out, drop_later_options
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
 TARGET, NOISE = 1.05, 1.05
-PROGRAMS, KEPT = "/usr/local/sbin", "/usr/local/earlier"
 
 
-def time_s(terminal: Terminal, line: str) -> float:
-    began = time.monotonic()
-    terminal.run(line)
-    return time.monotonic() - began
+@pytest.fixture(scope="module")
+def platforms(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Terminal]]:
+    """Two open shops, by the command of the version that built them; this version first."""
+    with ExitStack() as labs:
+        terminals = dict[str, Terminal]()
+        for program in ("thems-jobs", check_out(EARLIER, tmp_path_factory.mktemp("earlier"))):
+            terminals[program] = terminal = labs.enter_context(empty_cluster(tmp_path_factory.mktemp("lab"), "shared"))
+            if program != "thems-jobs":
+                drop_later_options(terminal)
+            terminal.init(program)
+            terminal.run(f"{program} up --yes")
+        yield terminals
 
 
-def time_scale_outs(terminal: Terminal, program: str) -> list[float]:
-    seconds = list[float]()
-    for _ in range(4):
-        seconds.append(time_s(terminal, f"{program} scale --tier web=3 --event a --until '1 hour' --yes"))
-        terminal.run(f"{program} scale --end a --yes")
-    return seconds
-
-
-def keep_programs(earlier: EarlierPlatform, checkout: Path) -> None:
-    """Make the earlier client call copies of its own VM programs, which the takeover does not replace."""
-    for vm in earlier.shop.vms():
-        if vm.status == "running":
-            earlier.shop.ssh(vm, f"sudo cp -a {PROGRAMS} {KEPT}")
-    for file in checkout.glob("src/**/*.py"):
-        file.write_text(file.read_text().replace(f"{PROGRAMS}/thems-", f"{KEPT}/thems-"))
-
-
-def test_status_and_a_scale_out_are_as_fast_as_before(earlier: EarlierPlatform, tell: Tell, tmp_path: Path) -> None:
-    """The two `status` take turns. The scale-outs cannot, so the fastest counts: other load only adds time."""
-    terminal, programs = earlier.terminal, ("thems-jobs", earlier.program)
-    before = time_scale_outs(terminal, earlier.program)
-    keep_programs(earlier, tmp_path / "earlier")
-    take_over(terminal, earlier.shop)
-    after = time_scale_outs(terminal, "thems-jobs")
-    for program in programs:  # compiles its modules
-        print(terminal.run(f"{program} status"))
-    status = {program: list[float]() for program in programs}
-    for turn in range(10):
-        for program in reversed(programs) if turn % 2 else programs:
-            status[program].append(time_s(terminal, f"{program} status"))
-
-    ratios = list[float]()
-    for name, pick, sides in (("status", median, [*status.values()]), ("scale-out", min, [after, before])):
-        ratios.append(pick(sides[0]) / pick(sides[1]))
-        now, then = (" ".join(f"{one:.1f}" for one in sorted(side)) for side in sides)
-        tell(f"{name}: {ratios[-1]:.2f} × ({pick.__name__}), target ≤ {TARGET}. Now {now} s; before {then} s")
-    assert max(ratios) <= TARGET * NOISE
+@pytest.mark.parametrize(
+    ("command", "undo", "turns"),
+    [("status", "", 10), ("scale --tier web=3 --event a --until '1 hour' --yes", "scale --end a --yes", 6)],
+    ids=["status", "scale-out"],
+)
+def test_it_is_as_fast_as_before(
+    platforms: dict[str, Terminal], tell: Tell, command: str, undo: str, turns: int
+) -> None:
+    seconds = {program: list[float]() for program in platforms}
+    for turn in range(turns):
+        for program in reversed(platforms) if turn % 2 else platforms:
+            began = time.monotonic()
+            print(platforms[program].run(f"{program} {command}"))
+            seconds[program].append(time.monotonic() - began)
+            if undo:
+                platforms[program].run(f"{program} {undo}")
+    now, before = seconds.values()
+    ratio, listed = median(now) / median(before), [" ".join(f"{s:.1f}" for s in sorted(side)) for side in (now, before)]
+    tell(f"{command.split()[0]}: {ratio:.2f} × (median), target ≤ {TARGET}. Now {listed[0]} s; before {listed[1]} s")
+    assert ratio <= TARGET * NOISE

@@ -30,6 +30,13 @@ def check_out(commit: str, folder: Path) -> str:
     return f"env PYTHONPATH={folder}/src thems-jobs"
 
 
+def drop_later_options(terminal: Terminal) -> None:
+    """Remove from the lab's answers for `init` what the earlier commit does not know."""
+    options = json.loads(terminal.layout.init_options.read_text())
+    del options["backups"]
+    terminal.layout.init_options.write_text(json.dumps(options))
+
+
 @dataclass
 class EarlierPlatform:
     """A platform with everything on, and the command of the earlier commit that built it."""
@@ -43,9 +50,7 @@ class EarlierPlatform:
 def earlier(tmp_path: Path) -> Iterator[EarlierPlatform]:
     program = check_out(EARLIER, tmp_path / "earlier")
     with empty_cluster(tmp_path, "shared") as terminal:
-        options = json.loads(terminal.layout.init_options.read_text())
-        del options["backups"]  # a later option
-        terminal.layout.init_options.write_text(json.dumps(options))
+        drop_later_options(terminal)
         open_with_all_parts(terminal, program)
         terminal.run(f"{program} backup --yes")
         yield EarlierPlatform(terminal, program, DatabaseShop(terminal.layout, connect(terminal.layout), tmp_path))
