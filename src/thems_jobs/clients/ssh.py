@@ -319,10 +319,15 @@ def derive_public_key(key_file: Path) -> str:
 
 def _close_connections(sockets: PrivateTempDir) -> None:
     """Close every connection with a control socket in the directory, then delete the directory."""
-    for path in sockets.path.glob("*"):
-        arguments = ["ssh", "-F", "/dev/null", "-o", f"ControlPath={path}", "-O", "exit", "any"]
-        with suppress(subprocess.TimeoutExpired):  # it ends by itself after PERSIST_S
-            subprocess.run(arguments, capture_output=True, timeout=CONNECT_TIMEOUT_S, check=False)
+    closing = [
+        subprocess.Popen(["ssh", "-F", "/dev/null", "-S", path, "-O", "exit", "any"], stderr=subprocess.DEVNULL)
+        for path in sockets.path.glob("*")
+    ]
+    for process in closing:
+        with suppress(subprocess.TimeoutExpired):  # the connection ends by itself after PERSIST_S
+            process.wait(CONNECT_TIMEOUT_S)
+        process.kill()
+        process.wait()
     sockets.remove()
 
 
