@@ -52,6 +52,7 @@ class TierUsage:
     # True: its log server accepts logs. False: it is down. None: the tier has no log server.
     accepts_logs: bool | None = None
     needs_all: bool = False  # it must not change while any of its VMs, or of its frontend's, is unreachable
+    can_hold_for_logs: bool = True  # a removed VM may wait for the log server; False if its successor needs its place
     missing_redundancy: str = ""  # why the data would be at risk if a VM stopped now
 
     def get(self, name: str) -> MachineUsage:

@@ -4,7 +4,6 @@ from dataclasses import dataclass, replace
 
 from thems_jobs.core.facts import IN_PROGRESS, LOGS_SHIPPED, LOGS_STUCK, SERVED, Facts, Machine, Phase
 from thems_jobs.core.plan import Action, Step, Wait, add_predecessors, chain
-from thems_jobs.core.roles.registry import RULES
 from thems_jobs.core.rules import FULL_WEIGHT, MachineUsage, TierUsage, TierUsages, log_server_available
 from thems_jobs.core.schema.platform import Platform
 
@@ -351,6 +350,5 @@ def _plan_log_flush(platform: Platform, uses: TierUsages, machine: Machine) -> l
     if accepts_logs and machine.run.lines != LOGS_STUCK:
         flush = [] if machine.run.log_markers else [Step(Action.FLUSH_LOGS, machine.name)]
         return [*flush, _wait(platform, Action.AWAIT_LOGS, machine.name)]
-    is_awaited = RULES[platform.tiers[machine.tier].role].has_fixed_members(platform)  # its successor needs its place
-    must_hold = not is_awaited and machine.phase is not Phase.SENDING
+    must_hold = tier.can_hold_for_logs and machine.phase is not Phase.SENDING
     return [Step(Action.HOLD_FOR_LOGS, machine.name)] if must_hold else []

@@ -73,7 +73,7 @@ def compute_usage(_platform: Platform, facts: Facts, tier: str) -> TierUsage:
     unhealed = describe_unhealed(facts)
     return TierUsage(
         machines, first_weight=FULL_WEIGHT, joins=True, majority=WRITE_QUORUM, needs_all=True,
-        missing_redundancy=unhealed and f"MinIO is not healed: {unhealed}",
+        can_hold_for_logs=False, missing_redundancy=unhealed and f"MinIO is not healed: {unhealed}",
     )  # fmt: skip
 
 
