@@ -22,6 +22,7 @@ from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables, comp
 
 SHORT = os.environ.get("THEMS_BENCH") == "short"  # only checks that the benchmarks still run
 CLONE_S, BOOT_S, CLONE_SLOTS = (3, 2, 4) if SHORT else (20, 15, 4)  # of a real cluster, simulated in the lab
+NOISE = 1.05  # a target counts as met within 5 %
 BEFORE, AFTER = 2, 4 if SHORT else 10
 
 # In lab.yaml: the key in the baseline versions -> today's name of its last part.

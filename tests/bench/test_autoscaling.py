@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.bench.bench_lab import BEFORE, BOOT_S, CLONE_S, Bench, Tell
+from tests.bench.bench_lab import BEFORE, BOOT_S, CLONE_S, NOISE, Bench, Tell
 from tests.bench.cpu_limits import cap_php
 from tests.lab.crowd import crowding, list_backends, measure_pages_s
 from tests.lab.database_shop import DatabaseShop, with_database
@@ -24,7 +24,7 @@ CORES, STANDBY = 0.15, 6  # of each web server's PHP; VMs in the warm pool
 QUIET, JUMP = 0.45, 5  # the utilization before the jump
 ENOUGH = int(BEFORE * QUIET * JUMP) + 1
 RUSH_S = float(os.environ.get("RUSH_S", 600))
-AIM_WAITING, AIM_AFTER_BOOT_S, NOISE = 0.15, 20.0, 1.05
+AIM_WAITING, AIM_AFTER_BOOT_S = 0.15, 20.0
 
 
 @dataclass(frozen=True)

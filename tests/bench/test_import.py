@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.bench.bench_lab import Bench, Tell
+from tests.bench.bench_lab import NOISE, Bench, Tell
 from tests.lab.database_shop import with_database
 from tests.lab.old_woocommerce import NewShop, buying, place_order, run_old_woocommerce, with_uploads
 from tests.support.old_site import PREFIX, OldSite
@@ -22,7 +22,7 @@ from thems_jobs.netns import use_network
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(7200), pytest.mark.woocommerce]
 
 ORDERS, REAL = int(os.environ.get("ORDERS", 100_000)), 10
-AIM_IMPORT, AIM_STOPPED, AIM_STOPPED_S, NOISE = 1.5, 0.7, 60.0, 1.05
+AIM_IMPORT, AIM_STOPPED, AIM_STOPPED_S = 1.5, 0.7, 60.0
 AIM_MB, DUMP_MB = 200, 2000
 # The tables of an order, each with its ID columns and the condition for the rows of the real orders.
 ORDER_TABLES = {

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.bench.bench_lab import Bench, Tell
+from tests.bench.bench_lab import NOISE, Bench, Tell
 from tests.lab.archiving_shop import ArchivingShop, find_window_end, format_moment, pass_a_second, with_archive
 from tests.lab.database_shop import with_database
 from tests.lab.orders import connect, find_writer, writing
@@ -27,7 +27,7 @@ pytestmark = [
 
 ORDERS, WARM_UP = 60, 10
 TIERS = ("db", "store", "web")
-AIM_LOST_S, AIM_ORDER, AIM_REPLAY, NOISE = 10.0, 1.1, 0.5, 1.05
+AIM_LOST_S, AIM_ORDER, AIM_REPLAY = 10.0, 1.1, 0.5
 OFF = "/etc/mysql/mariadb.conf.d/99-no-binlog.cnf"
 
 

@@ -16,7 +16,7 @@ from typing import NamedTuple
 import pytest
 import requests
 
-from tests.bench.bench_lab import Tell
+from tests.bench.bench_lab import NOISE, Tell
 from tests.bench.cpu_limits import find_cpu_controller, limit_cpu, read_children_cpu_s, read_cpu_s
 from tests.bench.shoppers import CHECKOUT, Shopper, fill_shop
 from tests.support.loopback_galera import LoopbackGalera, Node, loopback_galera
@@ -30,7 +30,6 @@ pytestmark = [
 
 AIM_CAPACITY = {3: 2.5, 5: 3.8}
 AIM_WRITER_OTHER, AIM_WRITER_PURCHASE, AIM_PHP, AIM_WAIT_S = 0.2, 0.55, 1.05, 1.5
-NOISE = 1.05
 NODE_CORES = 0.05  # small enough that PHP on two cores can saturate five nodes
 SHOPPERS_PER_NODE, VISITS, PURCHASES = 4, 10, 8
 RAMP_S, WINDOW_S, FAULT_S = 6, 40, 8

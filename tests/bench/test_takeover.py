@@ -7,13 +7,13 @@ from statistics import median
 
 import pytest
 
-from tests.bench.bench_lab import Tell
+from tests.bench.bench_lab import NOISE, Tell
 from tests.lab.test_first_day import Terminal, empty_cluster
 from tests.lab.test_takeover import EARLIER, check_out, drop_later_options
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
-TARGET, NOISE = 1.05, 1.05
+TARGET = 1.05
 
 
 @pytest.fixture(scope="module")
