@@ -66,6 +66,7 @@ class Effects:
     """The side effects of one role. If any of them raises ThemsError, the step fails with that error."""
 
     # Add this role's observations to the facts. A scope of None means a full refresh.
+    # Roles are observed in parallel, so none sees what another finds; see inventory/roles.py.
     observe: Callable[[Platform, Clients, Facts, RefreshScope | None], Facts] = _observe_nothing
     # Return the variables for a tier's Ansible role. Secrets are paths on the control node.
     variables: Callable[[Platform, str], dict[str, Any]] = _no_variables

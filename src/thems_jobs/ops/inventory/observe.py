@@ -22,13 +22,11 @@ from thems_jobs.core.facts import (
     UnmanagedVm,
 )
 from thems_jobs.core.job import RefreshScope
-from thems_jobs.core.machines.failover import add_failover_problem
 from thems_jobs.core.machines.identity import build_tags, is_declared, mark_running
 from thems_jobs.core.machines.idle import exclude_idle_vms
 from thems_jobs.core.machines.lifecycle import LOCK_ATTEMPTS, LOCK_PAUSE_S
 from thems_jobs.core.plan import Action
 from thems_jobs.core.record import Record
-from thems_jobs.core.roles import registry
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import ThemsError
 from thems_jobs.ops.clients import Clients
@@ -46,11 +44,10 @@ from thems_jobs.ops.inventory.ownership import (
     select_candidate_rows,
     split_duplicates,
 )
+from thems_jobs.ops.inventory.roles import observe_roles
 from thems_jobs.ops.inventory.ssh_keys import add_host_key, mark_revoked_key, verify_host_key
 from thems_jobs.ops.inventory.task_durations import TASKS_IDLE_POLL_S, is_task_poll_due, read_task_history
 from thems_jobs.ops.inventory.templates import collect_template_facts
-from thems_jobs.ops.roles.registry import EFFECTS
-from thems_jobs.ops.roles.vrrp import observe_failover
 
 CLONE_VISIBLE_S = 10.0  # a requested clone appears in the task list within this time, or never
 
@@ -84,7 +81,7 @@ def observe(
         resources = clients.proxmox.fetch_resources()
         facts = replace(facts, **collect_template_facts(platform, resources, clients.proxmox, promoted))
     undecided = list_undecided_vms(facts, scope) if roles is None else frozenset()
-    facts = _observe_roles(platform, clients, facts, replace(scope, touched=scope.touched | undecided), roles)
+    facts = observe_roles(platform, clients, facts, replace(scope, touched=scope.touched | undecided), roles)
     return mark_hung_vms(platform, clients, facts, undecided) if undecided else facts
 
 
@@ -213,7 +210,7 @@ def _observe_guests(platform: Platform, clients: Clients, facts: Facts, roles: C
     seen, ends = clients.clock.map_parallel(
         lambda call: call(),
         (
-            lambda: _observe_roles(platform, clients, facts, None, roles),
+            lambda: observe_roles(platform, clients, facts, None, roles),
             lambda: fetch_certificate_expiries(platform, clients, facts) if roles is None else {},
         ),
     )
@@ -460,27 +457,3 @@ def _probe_ssh(clients: Clients, machine: Machine) -> Machine:
         return verify_host_key(clients, add_host_key(clients, booted))
     except ThemsError:
         return machine  # the agent is not up yet or the VM is gone; the wait has a timeout
-
-
-# Role-specific state
-
-
-def _observe_roles(
-    platform: Platform, clients: Clients, facts: Facts, scope: RefreshScope | None, roles: Collection[str] | None
-) -> Facts:
-    """Run the roles' observers, then update each VM's health and the time since which a draining VM is idle."""
-    seen, there = facts, {tier.role for tier in platform.tiers.values()}
-    for role, effects in EFFECTS.items():
-        if role in there and (roles is None or role in roles):
-            seen = effects.observe(platform, clients, seen, scope)
-    seen = observe_failover(platform, clients, seen, scope) if roles is None else seen
-    if seen is facts and scope and not any(step.action.about.polls_peers for step in scope.waits):
-        return facts
-    tiers = registry.compute_tier_usages(platform, seen)
-    uses = {name: tiers[machine.tier].get(name) for name, machine in seen.machines.items()}
-    serving = {name: uses[name].health for name, machine in seen.machines.items() if machine.phase is Phase.SERVING}
-    serving = {name: add_failover_problem(seen, name, health) for name, health in serving.items()}
-    leaving = [name for name, machine in seen.machines.items() if machine.phase is Phase.DRAINING]
-    machines = {name: replace(m, health=serving.get(name) or m.health) for name, m in seen.machines.items()}
-    quiet_since = {name: seen.quiet_since.get(name, seen.at) for name in leaving if uses[name].quiet}
-    return replace(seen, machines=machines, quiet_since=quiet_since)

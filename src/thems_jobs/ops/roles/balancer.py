@@ -21,7 +21,7 @@ from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.roles.balancer import BalancerFacts, get_rate_limits, list_certificate_domains
 from thems_jobs.core.roles.monitor import list_watchdog_endpoints
 from thems_jobs.core.roles.store import MINIO_TLS_NAME, get_s3_host, get_s3_proxy_port, is_minio, list_endpoints
-from thems_jobs.core.roles.store.minio import list_old_cas, trust_old_cas
+from thems_jobs.core.roles.store.minio import list_old_cas
 from thems_jobs.core.rules import FULL_WEIGHT
 from thems_jobs.core.schema.edges import Edges
 from thems_jobs.core.schema.platform import Platform, Tier, list_addresses, summarize_networks
@@ -187,7 +187,6 @@ def observe_role(platform: Platform, clients: Clients, facts: Facts, scope: Refr
 
     A load balancer left by an interrupted run may hold the VIP although it is not stamped as serving.
     """
-    facts = trust_old_cas(platform, facts)
     if scope is not None and not _is_affected(platform, facts, scope):
         return facts
     hosts = {

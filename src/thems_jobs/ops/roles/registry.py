@@ -5,7 +5,6 @@ from thems_jobs.ops.effects import Effects
 from thems_jobs.ops.roles import balancer, database, monitor, proxy, web
 from thems_jobs.ops.roles.store import effects as store
 
-# Roles are observed in this order: first those that only query their own VMs, then those that depend on others.
 EFFECTS: dict[str, Effects] = {
     "database": database.EFFECTS,
     "store": store.EFFECTS,

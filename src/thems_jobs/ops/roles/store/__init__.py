@@ -18,6 +18,7 @@ from thems_jobs.core.roles.store import (
     get_store_cluster,
     is_minio,
 )
+from thems_jobs.core.roles.store.minio import trust_old_cas
 from thems_jobs.core.roles.store.seaweedfs import end_joins
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import ThemsError
@@ -64,7 +65,7 @@ def observe_role(platform: Platform, clients: Clients, facts: Facts, scope: Refr
     responses = clients.clock.map_parallel(lambda machine: _fetch_state(clients, machine, *wanted), machines)
     states = {machine.name: response for machine, response in zip(machines, responses, strict=True)}
     facts = facts.updated(replace(facts.get(StoreFacts), store_nodes=states, queried_at=clients.clock.now()))
-    return facts if is_minio(platform) else end_joins(facts)
+    return trust_old_cas(platform, facts) if is_minio(platform) else end_joins(facts)
 
 
 def _fetch_state(clients: Clients, machine: Machine, generation: str, ca: str) -> StoreNode | Unknown:
