@@ -28,8 +28,8 @@ class DatabaseShop(Shop):
         return report
 
     def forget_backups(self) -> None:
-        """Delete all backups, so that the next one is not skipped."""
-        for file in self.layout.backups.glob("*"):
+        """Delete all backups, so that the next one is not skipped. The binlog archive's directory stays."""
+        for file in filter(Path.is_file, self.layout.backups.glob("*")):
             file.unlink()
 
     def forget_shop(self) -> None:
