@@ -196,7 +196,6 @@ def test_each_upload_is_kept_while_a_vm_of_the_store_dies(store: StoreShop, tmp_
                 running.enter_context(machine_with_uploads(tmp_path / name, f"http://127.0.0.1:{port}", secret))
                 for name in ("one", "other")
             )
-        one.php("return mkdir(UPLOADS . '/2026/12', 0777, true);")
         for dead in machines:
             end = tmp_path / dead.name
             with ThreadPoolExecutor(3) as people:
