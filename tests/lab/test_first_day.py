@@ -262,15 +262,3 @@ def open_with_all_parts(terminal: Terminal, program: str = "thems-jobs") -> None
         terminal.run(f"thems-jobs lab {part}")
     terminal.run("thems-jobs fetch-binaries")  # an earlier version cannot do that from inside the lab's network
     assert "The shop is open: https://" in terminal.run(f"{program} up --yes")
-
-
-@pytest.mark.nightly
-def test_all_parts_work_with_the_secrets_of_init(tmp_path: Path) -> None:
-    """With object storage, monitoring and a certificate, as `--size small` has them."""
-    with empty_cluster(tmp_path, "shared") as terminal:
-        open_with_all_parts(terminal)
-        assert "orders acknowledged" in terminal.run("thems-jobs lab traffic --count 1 --shoppers 1 --seconds 10")
-        terminal.run("thems-jobs backup --yes")
-        terminal.run("thems-jobs restore-test --yes")
-        terminal.run("thems-jobs alert --test")
-        assert " checks passed" in terminal.run("thems-jobs doctor")

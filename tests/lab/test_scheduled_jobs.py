@@ -1,0 +1,67 @@
+"""Jenkins' scheduled jobs on two days in a row, on the platform that `init` writes, with everything on."""
+
+import time
+from collections.abc import Iterator
+
+import pytest
+import yaml
+
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.real_lab import connect
+from tests.lab.test_first_day import empty_cluster, open_with_all_parts
+from tests.lab.wordpress_shop import edit, releases, shopping
+from tests.support.sandbox import CHECKOUT
+from thems_jobs.lab import telegram
+from thems_jobs.lab.schedule import STARTED_BY
+
+pytestmark = [pytest.mark.timeout(2700)]
+
+# By their names in jobs/, with the options of vars/. Only the hours differ, because a day here lasts minutes.
+COMMANDS = {
+    "backup": ("backup", "--if-older", "0", "--yes"),
+    "os-upgrade": ("os-upgrade", "--scheduled", "--until", "4 hours", "--yes"),  # with updates: test_nights.py
+    "certificate": ("certificate", "--scheduled", "--yes"),
+    "daily-report": ("daily-report", "--mail"),
+    "restore-test": ("restore-test", "--scheduled", "--yes"),
+    "hourly-update": ("wordpress-update", "--scheduled", "--yes"),
+    "routine": ("routine", "--once", "--yes"),
+}
+NEEDS_JENKINS = "jobs-sync"
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DatabaseShop]:
+    folder = tmp_path_factory.mktemp("days")
+    with empty_cluster(folder, "shared") as terminal:
+        open_with_all_parts(terminal)
+        terminal.run("thems-jobs backup --yes")  # until the first one, an alert is due
+        yield DatabaseShop(terminal.layout, connect(terminal.layout), folder)
+
+
+def test_a_day_has_every_scheduled_job() -> None:
+    definitions = {file.stem: yaml.safe_load(file.read_text())[0] for file in (CHECKOUT / "jobs").glob("*.yaml")}
+    scheduled = {name for name, one in definitions.items() if one.get("job", {}).get("triggers")}
+    assert scheduled == {*COMMANDS, NEEDS_JENKINS}
+
+
+@pytest.mark.lab
+@pytest.mark.nightly
+@pytest.mark.parametrize("day", [1, 2])
+def test_a_day_loses_no_request_and_wakes_nobody(shop: DatabaseShop, day: int) -> None:
+    machines, before, began = {vm.name for vm in shop.vms()}, releases(shop), time.time()
+    edit(shop, f"1.{day}.0")
+    with shopping(shop):
+        runs = {job: shop.start(*words, "--started-by", STARTED_BY).wait() for job, words in COMMANDS.items()}
+    print(*runs.values(), sep="\n")
+    assert [job for job, run in runs.items() if run.code] == []
+    assert [job for job in ("backup", "restore-test", "hourly-update") if not runs[job].steps] == [], "they had work"
+    assert len(releases(shop) - before) == 1
+    assert {vm.name for vm in shop.vms()} == machines, "a temporary VM is left"
+    assert [one.text for one in telegram.read_messages(shop.layout) if one.rings and one.at > began] == []
+
+
+@pytest.mark.lab
+@pytest.mark.nightly
+def test_doctor_and_the_test_alert_work_with_the_secrets_of_init(shop: DatabaseShop) -> None:
+    shop.run("alert", "--test")
+    assert " checks passed" in shop.run("doctor").said
