@@ -21,6 +21,7 @@ for name in [name for name in os.environ if name.startswith("THEMS_")]:
         "THEMS_SEED",
         "THEMS_EXAMPLES",
         "THEMS_SWEEP",
+        "THEMS_TEST_EARLIER",
         "THEMS_TEST_LAB",
         "THEMS_TEST_PERCONA",
         "THEMS_TEST_PROXYSQL",

@@ -8,7 +8,7 @@ from statistics import median
 import pytest
 
 from tests.bench.bench_lab import NOISE, Tell
-from tests.lab.test_first_day import Terminal, empty_cluster
+from tests.lab.terminal import Terminal, empty_cluster
 from tests.lab.test_takeover import EARLIER, check_out, drop_later_options
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]

@@ -2,13 +2,16 @@
 
 import os
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from tests.lab import percona, proxysql
+from tests.lab.database_shop import DatabaseShop
 from tests.lab.real_lab import Lab, NewMachine, a_lab, connect
 from tests.lab.shop import Shop
+from tests.lab.terminal import Terminal, empty_cluster, open_with_all_parts
 from thems_jobs.lab.layout import LabLayout
 
 
@@ -95,3 +98,17 @@ def strangers(provisioned: Shop) -> Iterator[None]:
     yield
     provisioned.uproot(7001)
     provisioned.uproot(7002)
+
+
+@pytest.fixture(scope="module")
+def full_shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DatabaseShop]:
+    """The platform that `init` writes, with everything on. THEMS_TEST_LAB names a running lab to use instead."""
+    folder = tmp_path_factory.mktemp("full")
+    with ExitStack() as stack:
+        if running := os.environ.get("THEMS_TEST_LAB"):
+            terminal = Terminal(LabLayout(Path(running)))
+        else:
+            terminal = stack.enter_context(empty_cluster(folder, "shared"))
+            open_with_all_parts(terminal)
+            terminal.run("thems-jobs backup --yes")  # until the first one, an alert is due
+        yield DatabaseShop(terminal.layout, connect(terminal.layout), folder)

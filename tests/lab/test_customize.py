@@ -7,22 +7,20 @@ import pytest
 import requests
 
 from tests.lab.database_shop import DatabaseShop
-from tests.lab.test_nights import TIERS, shop
+from tests.lab.test_nights import TIERS
 from tests.lab.wordpress_shop import Browser, shopping
 from tests.support.custom_examples import EXAMPLES, write_custom
-
-__all__ = ["shop"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3600)]
 
 PROVISION = ("provision", "--yes")
 
 
-@pytest.fixture(autouse=True)
-def _remove_customizations(shop: DatabaseShop) -> Iterator[None]:
-    yield
-    shutil.rmtree(shop.layout.directory / "custom")
-    shop.start(*PROVISION).wait(1800)
+@pytest.fixture
+def shop(full_shop: DatabaseShop) -> Iterator[DatabaseShop]:
+    yield full_shop
+    shutil.rmtree(full_shop.layout.directory / "custom")
+    full_shop.start(*PROVISION).wait(1800)
 
 
 def ask_all(shop: DatabaseShop, command: str, *tiers: str) -> set[str]:

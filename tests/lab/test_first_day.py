@@ -9,10 +9,9 @@ import re
 import shlex
 import shutil
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from urllib.parse import parse_qs, unquote, urlsplit
@@ -21,68 +20,22 @@ import pytest
 import requests
 import yaml
 
-from tests.lab.real_lab import CACHE, connect
+from tests.lab.real_lab import connect
 from tests.lab.shop import Shop, Vm
-from tests.lab.tutorials import FENCE, TUTORIALS
+from tests.lab.terminal import Terminal, empty_cluster
+from tests.lab.tutorials import read_commands
 from tests.payu.fake_payu import PayU, payu_server
 from tests.payu.shops import describe_keys
 from tests.support.waiting import eventually
 from thems_jobs.lab.errors import LabError
-from thems_jobs.lab.first_day import ANSWERS
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 from thems_jobs.lab.layout import ROUTER_ADDRESS, LabLayout
 from thems_jobs.netns import use_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(2700)]
 
-DOCS = TUTORIALS.parent
 PAYU_SETTINGS = """<?php define('THEMS_PAYU_URL', '{url}');
 add_filter('pre_option_woocommerce_thems_payu_settings', fn() => json_decode('{settings}', true));"""
-
-
-@dataclass
-class Terminal:
-    """A shell in the lab's directory. `typed` has the commands that a user of a real cluster types too."""
-
-    layout: LabLayout
-    typed: list[str] = field(default_factory=list)
-
-    def run(self, line: str, exit_code: int | None = 0) -> str:
-        """Run a command and return its output. With `exit_code` None, any is accepted."""
-        environment = {**os.environ, "THEMS_LAB_DIR": str(self.layout.directory), "COLUMNS": "200"}
-        environment["PATH"] = f"{Path(sys.executable).parent}:{environment['PATH']}"
-        done = subprocess.run(
-            shlex.split(line), cwd=self.layout.directory, env=environment, stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False,
-        )  # fmt: skip
-        assert exit_code in (done.returncode, None), done.stdout
-        if not (own := line.removeprefix("thems-jobs lab enter ")).startswith("thems-jobs lab "):
-            self.typed.append(own.split()[1])
-        return done.stdout
-
-    def run_script(self, script: str) -> str:
-        return self.run(f"bash -ec {shlex.quote(script)}")
-
-    def init(self, program: str = "thems-jobs") -> str:
-        return self.run(f"thems-jobs lab enter {program} init --parameters init.json {ANSWERS} --yes")
-
-    def list_nodes(self, tier: str) -> list[str]:
-        rows = json.loads(self.run("thems-jobs lab status --json"))["machines"]
-        return sorted(row["node"] for row in rows if re.fullmatch(rf"shop-{tier}-\d+", row["name"]))
-
-
-@contextmanager
-def empty_cluster(folder: Path, storage: str) -> Iterator[Terminal]:
-    terminal = Terminal(LabLayout(folder / "lab"))
-    terminal.layout.directory.mkdir()
-    terminal.run(f"thems-jobs lab up --empty --nodes 3 --storage {storage} --cache {CACHE}")
-    try:
-        terminal.run("thems-jobs lab site")
-        yield terminal
-    finally:
-        terminal.run("thems-jobs lab down")
-    left = {path.name for path in terminal.layout.directory.glob("*")} - {"cache"}  # Zabbix' packages are kept
-    assert not left, "`lab down` left some of what `init` wrote"
 
 
 @contextmanager
@@ -149,12 +102,6 @@ def test_two_commands_lead_from_an_empty_cluster_to_a_paid_order(opened: OpenSho
     assert terminal.list_nodes("db") == ["pve1", "pve2", "pve3"]
     assert "nothing is missing" in terminal.init()
     assert " in all" not in terminal.run("thems-jobs up"), "a second run has no plan, and needs no approval"
-
-
-def read_commands(page: str, heading: str) -> list[str]:
-    """Return the blocks of shell commands in a section of the documentation."""
-    section = (DOCS / page).read_text().split(f"# {heading}\n")[1].split("\n## ")[0]
-    return [text for kind, text in FENCE.findall(section) if kind == "sh"]
 
 
 def read_host_keys(shop: Shop) -> dict[str, str]:
@@ -251,14 +198,3 @@ def test_the_runbooks_lead_back_in_after_a_changed_host_key_and_a_lost_ssh_key(
     terminal.run("thems-jobs provision web --yes")
     assert list_opened_by(shop, lost) == []
     buy_and_pay(layout.shop, opened.payu)
-
-
-def open_with_all_parts(terminal: Terminal, program: str = "thems-jobs") -> None:
-    """Run `init` and `up` with object storage, monitoring, HTTPS and the page cache."""
-    options = json.loads(terminal.layout.init_options.read_text())
-    terminal.layout.init_options.write_text(json.dumps({**options, "without": []}))
-    terminal.init(program)
-    for part in ("https", "zabbix", "page-cache"):
-        terminal.run(f"thems-jobs lab {part}")
-    terminal.run("thems-jobs fetch-binaries")  # an earlier version cannot do that from inside the lab's network
-    assert "The shop is open: https://" in terminal.run(f"{program} up --yes")

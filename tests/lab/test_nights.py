@@ -1,25 +1,22 @@
 """Nights of OS upgrades on the platform that `init` writes, with everything on: good packages, and bad ones."""
 
-import os
 import subprocess
 import threading
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from pathlib import Path
 
 import pytest
 import requests
 
 from tests.lab.database_shop import DatabaseShop
-from tests.lab.real_lab import connect, lab_command
+from tests.lab.real_lab import lab_command
 from tests.lab.shop import Run
-from tests.lab.test_first_day import empty_cluster, open_with_all_parts
 from tests.lab.wordpress_shop import Browser, shopping, uploading
 from thems_jobs.clients.http_check import CART_CHECK
 from thems_jobs.lab import telegram
 from thems_jobs.lab.apt_repository import UPDATE_PACKAGE, AptRepository, publish_update
-from thems_jobs.lab.layout import BALANCERS, LabLayout
+from thems_jobs.lab.layout import BALANCERS
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(7200)]
 
@@ -47,18 +44,9 @@ BREAKS_EACH_TIER = {
 }  # fmt: skip
 
 
-@pytest.fixture(scope="module")
-def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DatabaseShop]:
-    """The open shop. THEMS_TEST_LAB names the directory of a running lab to use instead."""
-    folder = tmp_path_factory.mktemp("nights")
-    if running := os.environ.get("THEMS_TEST_LAB"):
-        layout = LabLayout(Path(running))
-        yield DatabaseShop(layout, connect(layout), folder)
-        return
-    with empty_cluster(folder, "shared") as terminal:
-        open_with_all_parts(terminal)
-        terminal.run("thems-jobs backup --yes")
-        yield DatabaseShop(terminal.layout, connect(terminal.layout), folder)
+@pytest.fixture
+def shop(full_shop: DatabaseShop) -> DatabaseShop:
+    return full_shop
 
 
 def read_versions(shop: DatabaseShop, *tiers: str) -> set[str]:

@@ -1,14 +1,11 @@
 """Jenkins' scheduled jobs on two days in a row, on the platform that `init` writes, with everything on."""
 
 import time
-from collections.abc import Iterator
 
 import pytest
 import yaml
 
 from tests.lab.database_shop import DatabaseShop
-from tests.lab.real_lab import connect
-from tests.lab.test_first_day import empty_cluster, open_with_all_parts
 from tests.lab.wordpress_shop import edit, releases, shopping
 from tests.support.sandbox import CHECKOUT
 from thems_jobs.lab import telegram
@@ -29,13 +26,9 @@ COMMANDS = {
 NEEDS_JENKINS = "jobs-sync"
 
 
-@pytest.fixture(scope="module")
-def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DatabaseShop]:
-    folder = tmp_path_factory.mktemp("days")
-    with empty_cluster(folder, "shared") as terminal:
-        open_with_all_parts(terminal)
-        terminal.run("thems-jobs backup --yes")  # until the first one, an alert is due
-        yield DatabaseShop(terminal.layout, connect(terminal.layout), folder)
+@pytest.fixture
+def shop(full_shop: DatabaseShop) -> DatabaseShop:
+    return full_shop
 
 
 def test_a_day_has_every_scheduled_job() -> None:

@@ -11,7 +11,8 @@ import pytest
 
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.real_lab import connect
-from tests.lab.test_first_day import Terminal, empty_cluster, open_with_all_parts, read_commands
+from tests.lab.terminal import Terminal, empty_cluster, open_with_all_parts
+from tests.lab.tutorials import read_commands
 from tests.lab.wordpress_shop import shopping, uploading
 from tests.support.sandbox import CHECKOUT
 

@@ -32,3 +32,9 @@ def follow(name: str, layout: LabLayout, within_s: float) -> str:
             missing = [line for line in text.splitlines() if line not in outputs[number]]
             assert not missing, f"{commands[number]} does not say {missing}, but:\n{outputs[number]}"
     return done.stdout
+
+
+def read_commands(page: str, heading: str) -> list[str]:
+    """Return the blocks of shell commands in a section of the documentation."""
+    section = (TUTORIALS.parent / page).read_text().split(f"# {heading}\n")[1].split("\n## ")[0]
+    return [text for kind, text in FENCE.findall(section) if kind == "sh"]
