@@ -59,15 +59,14 @@ class Bench:
     shop: Shop
 
     @contextmanager
-    def in_earlier_hands(self, *tiers: str) -> Iterator[Shop]:
-        """Yield the platform as run by the checkout EARLIER (with its `.venv`), or by this version if that is unset.
+    def in_earlier_hands(self, program: Path, *tiers: str) -> Iterator[Shop]:
+        """Yield the platform as run by the `thems-jobs` of an earlier version.
 
         It builds its own templates, because it would have to reconfigure this version's.
         """
-        earlier, old = self.shop, self.shop.layout.platform.with_name("earlier.yaml")
-        if checkout := os.environ.get("EARLIER"):
-            old.write_text(use_old_keys(self.shop.layout.platform.read_text()))
-            earlier = replace(self.shop, program=Path(checkout, ".venv/bin/thems-jobs"), platform_file=old)
+        old = self.shop.layout.platform.with_name("earlier.yaml")
+        old.write_text(use_old_keys(self.shop.layout.platform.read_text()))
+        earlier = replace(self.shop, program=program, platform_file=old)
         try:
             earlier.run("template", "build", *tiers, "--yes")
             yield earlier

@@ -1,6 +1,6 @@
 """Page cache hits in a multilingual shop, and the downloads of a returning visitor, vs. an earlier version.
 
-EARLIER names a checkout of that version. POLYLANG names the plugin's folder; without it, a look-alike is used.
+POLYLANG names the plugin's folder; without it, a look-alike is used.
 """
 
 import json
@@ -12,9 +12,12 @@ from pathlib import Path
 import pytest
 
 from tests.bench.bench_lab import Tell
+from tests.support.earlier_commits import check_out
 from tests.support.look_alikes import LANGUAGES
 
 pytestmark = pytest.mark.timeout(1200)
+
+EARLIER = "e8cb9c3f"
 
 
 def visit(checkout: Path, home: Path) -> dict[str, int]:
@@ -30,8 +33,8 @@ def visit(checkout: Path, home: Path) -> dict[str, int]:
 def test_pages_hit_the_cache_and_static_files_stay_in_the_browser(
     tmp_path_factory: pytest.TempPathFactory, tell: Tell
 ) -> None:
-    earlier = {"earlier": Path(os.environ["EARLIER"]).resolve()} if os.environ.get("EARLIER") else {}
-    for name, checkout in {**earlier, "now": Path(__file__).parents[2]}.items():
+    earlier = check_out(EARLIER, tmp_path_factory.mktemp("earlier"))
+    for name, checkout in {EARLIER: earlier, "now": Path(__file__).parents[2]}.items():
         seen = visit(checkout, tmp_path_factory.mktemp(name))
         tell(
             f"{name}: {seen['hits']} of {seen['views']} page views hit the cache. A day later, a visitor requests"

@@ -1,8 +1,6 @@
 """Hung or failed requests while one web server's PHP is frozen, against an earlier version, each in a new lab.
 
-    EARLIER=CHECKOUT pytest -s tests/bench/test_hung_web_server.py
-
-FROZEN_SECONDS shortens the five minutes. Without EARLIER, only this version is measured.
+FROZEN_SECONDS shortens the five minutes.
 """
 
 import os
@@ -15,9 +13,11 @@ import pytest
 from tests.bench.bench_lab import SHORT, Tell, use_old_keys
 from tests.lab.real_lab import a_lab, run_lab
 from tests.lab.shop import PROGRAM, PROVISION, Shop, Visitors
+from tests.support.earlier_commits import install
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3000)]
 
+EARLIER = "e8cb9c3f"  # before self-healing
 AIM = 0.1
 FROZEN_S = float(os.environ.get("FROZEN_SECONDS") or (60 if SHORT else 300))
 VISITORS = 20
@@ -54,9 +54,8 @@ def test_a_web_server_with_frozen_php(tmp_path: Path, tell: Tell) -> None:
     now = measure(tmp_path / "now", PROGRAM)
     tell(f"hung or failed requests in {FROZEN_S:g} s with one web server's PHP frozen: {describe(now)}")
     assert not sum(second["failed"] for second in now["timeline"][-10:]), "requests still fail at the end"
-    if checkout := os.environ.get("EARLIER"):
-        before = measure(tmp_path / "before", Path(checkout, ".venv/bin/thems-jobs").absolute())
-        assert before["failed"], "the earlier version lost no request, so there is nothing to compare"
-        ratio = now["failed"] / before["failed"]
-        tell(f"before: {describe(before)}: {ratio:.2f} ×, aim ≤ {AIM:g}")
-        assert SHORT or ratio <= AIM
+    before = measure(tmp_path / "before", install(EARLIER, tmp_path / "earlier"))
+    assert before["failed"], "the earlier version lost no request, so there is nothing to compare"
+    ratio = now["failed"] / before["failed"]
+    tell(f"before: {describe(before)}: {ratio:.2f} ×, aim ≤ {AIM:g}")
+    assert SHORT or ratio <= AIM

@@ -1,4 +1,4 @@
-"""An idle day of Jenkins, against the checkout EARLIER (e0f8bbf7). No Jenkins runs here: see README.md, Method."""
+"""An idle day of Jenkins, against an earlier version. No Jenkins runs here: see README.md, Method."""
 
 import os
 import resource
@@ -10,11 +10,12 @@ import pytest
 import yaml
 
 from tests.bench.bench_lab import Tell
+from tests.support.earlier_commits import check_out
 from tests.support.simulated_platforms import World, running
 from thems_jobs import resources
 from thems_jobs.clients.job_builder import read_definitions
 
-CHECKOUT, EARLIER = Path(__file__).parents[2], Path(os.environ.get("EARLIER", ""))
+CHECKOUT, EARLIER = Path(__file__).parents[2], "e0f8bbf7"
 # Seen on Jenkins 2.568.1 with that version, for one idle build: CPU of controller and agent over that of the command,
 # and the files and bytes that it kept.
 JENKINS_PER_COMMAND, SEEN_FILES, SEEN_BYTES = (3.1 + 0.8) / 3.1, 496, 2.5e6
@@ -23,7 +24,10 @@ OWN_SHARE = 0.1  # of those files and bytes were not the library
 RUNS_PER_ROUTINE = 4 + 2 + 2 + 1 + 1 + 1 / 3  # on a platform that has everything
 RUNS = 3
 
-pytestmark = pytest.mark.skipif(not (EARLIER / "jobs" / "zabbix-sync.yaml").exists(), reason="NOT RUN: needs EARLIER")
+
+@pytest.fixture(scope="module")
+def earlier(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return check_out(EARLIER, tmp_path_factory.mktemp("earlier"))
 
 
 def count_builds(checkout: Path) -> float:
@@ -38,9 +42,9 @@ def count_builds(checkout: Path) -> float:
     return total
 
 
-def test_builds_and_what_they_keep(tell: Tell) -> None:
-    before, after = count_builds(EARLIER), count_builds(CHECKOUT)
-    library = [path for pattern in LIBRARY for path in resources.find_files(EARLIER, pattern)]
+def test_builds_and_what_they_keep(earlier: Path, tell: Tell) -> None:
+    before, after = count_builds(earlier), count_builds(CHECKOUT)
+    library = [path for pattern in LIBRARY for path in resources.find_files(earlier, pattern)]
     script = max(len(job.xml) for job in read_definitions(resources.find_jobs_dir()).jobs)  # build.xml holds it
     files = after * max(SEEN_FILES - len(library), OWN_SHARE * SEEN_FILES) / (before * SEEN_FILES)
     size = after * (OWN_SHARE * SEEN_BYTES + script) / (before * SEEN_BYTES)
@@ -63,7 +67,7 @@ def measure_cpu_s(line: list[str], directory: Path, environment: dict[str, str])
 
 
 @pytest.mark.timeout(900)
-def test_cpu(tmp_path: Path, tell: Tell) -> None:
+def test_cpu(tmp_path: Path, earlier: Path, tell: Tell) -> None:
     if os.geteuid() != 0:
         pytest.skip("needs root for a network namespace")
     with running(World, CHECKOUT / "tests" / "support" / "fake_world.py", tmp_path) as world:
@@ -84,7 +88,7 @@ def test_cpu(tmp_path: Path, tell: Tell) -> None:
         }  # fmt: skip
         options = ["--yes", "--report-dir", str(tmp_path / "report")]
         one = [sys.executable, "-c", World.command, "scale", "--expire", *options]
-        command_s = measure_cpu_s(one, tmp_path, environment | {"PYTHONPATH": str(EARLIER.resolve() / "src")})
+        command_s = measure_cpu_s(one, tmp_path, environment | {"PYTHONPATH": str(earlier / "src")})
         launch = ["sh", str(resources.find_resource("bootstrap", "launch.sh")), "routine", "--once", *options]
         launch += ["--calendar", str(tmp_path / "events.yaml")]
         three_s = measure_cpu_s(launch, tmp_path, environment)
@@ -95,7 +99,7 @@ def test_cpu(tmp_path: Path, tell: Tell) -> None:
         alone_s = measure_cpu_s(launch, tmp_path, environment)
     forked_s, build_s, builds = (three_s - alone_s) / 3, JENKINS_PER_COMMAND * command_s, count_builds(CHECKOUT)
     day_s = builds * build_s + (builds - 144) * command_s + 144 * (alone_s + RUNS_PER_ROUTINE * forked_s)
-    ratio = day_s / (count_builds(EARLIER) * (build_s + command_s))
+    ratio = day_s / (count_builds(earlier) * (build_s + command_s))
     tell(
         f"Jenkins: an idle command takes {command_s:.2f} CPU seconds; the routine {alone_s:.2f}, and {forked_s:.2f} "
         f"for each command. Calculated for a day, with Jenkins' own share: {ratio:.2f} ×"

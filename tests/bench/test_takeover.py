@@ -9,7 +9,8 @@ import pytest
 
 from tests.bench.bench_lab import NOISE, Tell
 from tests.lab.terminal import Terminal, empty_cluster
-from tests.lab.test_takeover import EARLIER, check_out, drop_later_options
+from tests.lab.test_takeover import EARLIER, drop_later_options
+from tests.support.earlier_commits import install
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
@@ -21,7 +22,7 @@ def platforms(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Te
     """Two open shops, by the command of the version that built them; this version first."""
     with ExitStack() as labs:
         terminals = dict[str, Terminal]()
-        for program in ("thems-jobs", check_out(EARLIER, tmp_path_factory.mktemp("earlier"))):
+        for program in ("thems-jobs", str(install(EARLIER, tmp_path_factory.mktemp("earlier")))):
             terminals[program] = terminal = labs.enter_context(empty_cluster(tmp_path_factory.mktemp("lab"), "shared"))
             if program != "thems-jobs":
                 drop_later_options(terminal)

@@ -1,9 +1,4 @@
-"""The time that the warm pool saves, against the version before it, on the same lab and in one run.
-
-    EARLIER=CHECKOUT pytest -s tests/bench/test_warm_pool.py
-
-Without EARLIER, the comparison is with this version and an empty warm pool.
-"""
+"""The time that the warm pool saves, against the version before it, on the same lab and in one run."""
 
 import time
 from collections.abc import Iterator
@@ -16,9 +11,11 @@ from tests.bench.bench_lab import AFTER, BEFORE, SHORT, Bench, Scaled, Tell
 from tests.lab.database_shop import DatabaseShop, with_database
 from tests.lab.orders import writing
 from tests.lab.shop import Run, Shop, later
+from tests.support.earlier_commits import install
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3000)]
 
+EARLIER = "5a56c73"
 AIM, AIM_OF_DEAD, AIM_OF_DATABASE, AIM_WITHOUT = 0.45, 0.5, 0.4, 0.95
 NEW = AFTER - BEFORE
 LISTED_S = 10.0  # Proxmox lists stopped VMs as running for this long; a real event comes later
@@ -56,10 +53,15 @@ def replaced_s(shop: Shop, tier: str, platform: Path | None = None) -> float:
 
 
 @pytest.fixture(scope="module")
-def before(bench: Bench) -> Before:
+def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return install(EARLIER, tmp_path_factory.mktemp("earlier"))
+
+
+@pytest.fixture(scope="module")
+def before(bench: Bench, program: Path) -> Before:
     """The earlier version's durations for the same event and for a dead web server."""
     bench.shop.scale_to(BEFORE)  # `scaled` may have come first
-    with bench.in_earlier_hands("web") as earlier:
+    with bench.in_earlier_hands(program, "web") as earlier:
         event_s, _ = scaled_by(earlier)
         bench.expect_serving(AFTER)
         bench.shop.scale_to(BEFORE)
@@ -122,9 +124,9 @@ def grown(shop: Shop, platform: Path | None = None) -> Grown:
 
 
 @pytest.fixture(scope="module")
-def grown_before(bench: Bench) -> Grown:
+def grown_before(bench: Bench, program: Path) -> Grown:
     """The earlier version, with its own cluster, because the time to join also depends on the donors."""
-    with bench.in_earlier_hands("proxy", "db") as earlier:
+    with bench.in_earlier_hands(program, "proxy", "db") as earlier:
         try:
             earlier.run("provision", "proxy", "db", "--yes")
             return grown(earlier)

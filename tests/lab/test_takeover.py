@@ -2,7 +2,6 @@
 
 import json
 import os
-import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,21 +13,12 @@ from tests.lab.real_lab import connect
 from tests.lab.terminal import Terminal, empty_cluster, open_with_all_parts
 from tests.lab.tutorials import read_commands
 from tests.lab.wordpress_shop import shopping, uploading
-from tests.support.sandbox import CHECKOUT
+from tests.support.earlier_commits import install
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3600)]
 
 EARLIER = os.environ.get("THEMS_TEST_EARLIER", "c752bf22")  # the last commit with standalone scripts on the VMs
 NEEDS_MORE = ("venv.sh", "jobs-sync")  # than the lab has
-
-
-def check_out(commit: str, folder: Path) -> str:
-    """Check a commit out, and return the command that runs it with this environment's packages."""
-    if subprocess.run(["git", "cat-file", "-e", commit], cwd=CHECKOUT, check=False).returncode:
-        pytest.skip(f"NOT RUN: this clone lacks the commit {commit}")
-    subprocess.run(["git", "clone", "--quiet", "--shared", "--no-checkout", CHECKOUT, folder], check=True)
-    subprocess.run(["git", "checkout", "--quiet", commit], cwd=folder, check=True)
-    return f"env PYTHONPATH={folder}/src thems-jobs"
 
 
 def drop_later_options(terminal: Terminal) -> None:
@@ -49,7 +39,7 @@ class EarlierPlatform:
 
 @pytest.fixture
 def earlier(tmp_path: Path) -> Iterator[EarlierPlatform]:
-    program = check_out(EARLIER, tmp_path / "earlier")
+    program = str(install(EARLIER, tmp_path / "earlier"))
     with empty_cluster(tmp_path, "shared") as terminal:
         drop_later_options(terminal)
         open_with_all_parts(terminal, program)
