@@ -2,7 +2,7 @@
 
 import os
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import pytest
 
@@ -13,12 +13,14 @@ from thems_jobs.lab.layout import LabLayout
 
 
 @pytest.fixture
-def tell(capsys: pytest.CaptureFixture[str]) -> Tell:
-    """Print a line despite pytest's capturing."""
+def tell(capsys: pytest.CaptureFixture[str], record_testsuite_property: Callable[[str, str], None]) -> Tell:
+    """Print a measurement despite pytest's capturing, and record it for the page of test results."""
 
     def say(line: str) -> None:
+        line += f" (load {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores)"
+        record_testsuite_property("measured", line)
         with capsys.disabled():
-            print(f"\n{line} (load {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores)", flush=True)
+            print(f"\n{line}", flush=True)
 
     return say
 

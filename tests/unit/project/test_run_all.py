@@ -95,6 +95,12 @@ def test_a_shard_that_dies_has_failed(project: Project) -> None:
     assert "| `lab/test_a.py` | `pytest exited with 9` |" in project.page
 
 
+def test_the_page_shows_what_a_failed_benchmark_measured(project: Project) -> None:
+    project.commit(a="def test_it(record_testsuite_property): record_testsuite_property('measured', '2 s'); assert 0")
+    project.run(1)
+    assert "| `lab/test_a.py` | 2 s |" in project.page
+
+
 def test_without_woocommerce_the_run_is_incomplete(project: Project) -> None:
     project.commit(a=f"import pytest\n{PASSES}\n@pytest.mark.woocommerce\ndef test_shop(): pass")
     assert "Incomplete: 1 passed, 0 failed, 1 not run. WooCommerce was missing." in project.run(3)
