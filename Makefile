@@ -40,12 +40,15 @@ check: venv-dev check-php ## lint and types: ruff, mypy strict, ansible-lint, sh
 	else echo "NOT RUN: shellcheck is not installed, and you are not root"; fi
 	cd resources/ansible && LC_ALL=C.UTF-8 PATH="$(CURDIR)/.venv/bin:$$PATH" $(SANDBOX) ansible-lint --offline -q
 
-check-php: packages-dev ## PHP's syntax check and phpcs; `phpcbf` fixes most of what it finds
+check-php: packages-dev ## PHP's syntax check and phpcs (`phpcbf` fixes most findings); WPCS and PHPStan if installed
 	@if command -v phpcs >/dev/null; then set -e; \
 		find resources -name '*.php' -print0 | xargs -0 -n 1 php -l >/dev/null; phpcs -q; \
 		if phpcs -i | grep -q WordPress; then cd resources/wordpress/plugins/thems-payu; phpcs -q; \
 		else echo "NOT RUN: phpcs on the PayU plugin; install the WordPress Coding Standards (WPCS)"; fi; \
 	else echo "NOT RUN: php-codesniffer is not installed, and you are not root"; fi
+	@if command -v phpstan >/dev/null && [ -n "$$WOOCOMMERCE" ]; then \
+		WOOCOMMERCE=$$(realpath "$${WOOCOMMERCE##*:}") phpstan analyse --memory-limit=2G; \
+	else echo "NOT RUN: PHPStan on the PayU plugin; install it, and run: make check-php WOOCOMMERCE=FOLDER"; fi
 
 docs: venv-dev ## build the searchable site in dist/docs; to read it: .venv/bin/mkdocs serve
 	.venv/bin/mkdocs build
