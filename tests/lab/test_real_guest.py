@@ -1,4 +1,7 @@
-"""A web server with its own kernel, from a cloud image without our packages. Its load balancer is a container."""
+"""A load balancer with its own kernel, from a cloud image without our packages.
+
+The web server is a container: without KVM, installing PHP alone would exceed a shard's time.
+"""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -23,32 +26,35 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
     with a_lab(tmp_path / "lab", "--qemu") as lab:
         document = yaml.safe_load(lab.layout.platform.read_text())
         document["timeouts"] |= {"boot_s": BOOT_S, "converge_s": RUN_S, "stop_s": BOOT_S, "health_check_s": BOOT_S}
-        document["tiers"]["balancer"]["baseline"] = 1
+        document["tiers"]["balancer"] |= {"baseline": 1, "memory_mib": 1024}
         document["tiers"]["web"] |= {"minimum": 1, "baseline": 1}
-        document["tiers"]["web"]["template"]["image"] = f"local:import/{NAME}.qcow2"
+        document["tiers"]["balancer"]["template"]["image"] = f"local:import/{NAME}.qcow2"
         lab.layout.platform.write_text(yaml.safe_dump(document))
         yield Shop(lab.layout, lab.client, tmp_path)
 
 
 def is_served(shop: Shop) -> bool:
-    response = requests.get(shop.layout.shop.replace("shop.localhost", "127.0.0.1"), timeout=60)
+    try:
+        response = requests.get(shop.layout.shop.replace("shop.localhost", "127.0.0.1"), timeout=20)
+    except requests.RequestException:
+        return False
     return response.ok and "shop-web-1" in response.text
 
 
-def test_a_cloud_image_becomes_a_patched_web_server_that_survives_a_power_cut(shop: Shop) -> None:
+def test_a_cloud_image_becomes_a_patched_load_balancer_that_survives_a_power_cut(shop: Shop) -> None:
     for job in (("template", "build"), ("provision",)):
         run = shop.start(*job, "balancer", "web", "--yes").wait(RUN_S)
         print(run)
         assert run.code == 0
     assert is_served(shop)
-    (vm,) = shop.tier("web")
+    (vm,) = shop.tier("balancer")
     path = f"/nodes/{vm.node}/qemu/{vm.vmid}"
     host_key = shop.client.call("GET", f"{path}/agent/file-read", file=HOST_KEY_PATH)["content"]
 
     for action in ("stop", "start"):  # at once, while the configuration may be only in the guest's page cache
         shop.client.await_task(shop.client.call("POST", f"{path}/status/{action}"))
     assert not is_served(shop)
-    eventually(lambda: is_served(shop), "the web server does not come back", BOOT_S)
+    eventually(lambda: is_served(shop), "the load balancer does not come back", BOOT_S)
     eventually(lambda: "Nothing to do" in shop.start("provision", "balancer", "web").wait().said, "not healthy", BOOT_S)
 
     def ask(script: str) -> str:

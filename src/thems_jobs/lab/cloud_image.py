@@ -28,6 +28,7 @@ OFFERED = ("linux-image-cloud-amd64", "qemu-guest-agent", *template.BASE_PACKAGE
 
 # Runs inside the tree. The image gets the mirror's oldest kernel, and an empty metapackage that the real one upgrades.
 # systemd-resolved comes last, because it takes /etc/resolv.conf over.
+# norandmaps: with ASLR and without KVM, QEMU 7.2 translates the same libraries again for every process.
 FINISH_SCRIPT = f"""\
 set -e
 oldest=$(apt-cache pkgnames linux-image- | grep -E '[0-9]-cloud-amd64$' | sort -V | head -n 1)
@@ -40,7 +41,7 @@ apt-get -qy -o Dir::Cache::Archives=/tmp/debs --download-only install {" ".join(
 mv /tmp/debs /debs
 apt-get -qy install systemd-resolved < /dev/null
 
-cmdline='console=ttyS0,115200'
+cmdline='console=ttyS0,115200 norandmaps'
 printf 'GRUB_TIMEOUT=0\\nGRUB_TERMINAL=serial\\nGRUB_CMDLINE_LINUX="%s"\\n' "$cmdline" > /etc/default/grub
 mkdir -p /boot/grub && cp -r /usr/lib/grub/i386-pc /boot/grub
 grub-mkimage -O i386-pc -p '(hd0,msdos1)/boot/grub' -o /boot/grub/i386-pc/core.img biosdisk part_msdos ext2
