@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.custom_examples import write_custom
 from tests.support.lab_suggestions import copy_all
 from thems_jobs.lab.first_day import ANSWERS
 
@@ -101,3 +102,21 @@ def test_up_builds_what_init_has_set_up_and_continues_after_a_kill(tmp_path: Pat
     finally:
         run(lab, "lab", "down")
     assert not lab.exists()
+
+
+@pytest.mark.nightly
+def test_up_reports_the_serving_vms_when_it_halts_at_a_template(tmp_path: Path) -> None:
+    lab = tmp_path / "lab"
+    run(lab, "lab", "up", "--simulated", "--empty")
+    try:
+        run(lab, "init", "--parameters", str(lab / "init.json"), *ANSWERS.split(), "--yes")
+        serving = {row["name"] for row in json.loads(run(lab, "up", "--yes", "--json"))["after"]}
+        with (lab / "platform.yaml").open("a") as platform:
+            platform.write("timeouts: {boot_s: 5}\n")
+        write_custom(lab, {"php/a.ini": "memory_limit = 512M"})  # the web template is outdated now
+        run(lab, "lab", "fault", "never-boots")
+        report = json.loads(run(lab, "up", "--yes", "--json", exit_code=6))
+        assert len(serving) == 4
+        assert [{row["name"] for row in report[side]} for side in ("before", "after")] == [serving, serving]
+    finally:
+        run(lab, "lab", "down")

@@ -212,7 +212,7 @@ class Buyer:
 
 
 def test_no_item_is_sold_twice(shop: LoopbackShop, machines: list[str]) -> None:
-    """Unmodified WooCommerce sells up to eight items from a stock of five."""
+    """Unmodified WooCommerce sells up to eight items from a stock of five. What a race leaves can be bought."""
     product = int(shop.php(OPEN))
     host = shop.address.removeprefix("http://")
 
@@ -235,3 +235,5 @@ def test_no_item_is_sold_twice(shop: LoopbackShop, machines: list[str]) -> None:
         assert sold <= PIECES
         status = "instock" if sold < PIECES else "outofstock"
         assert run_step(shop, machines[0], "read", product) == [expect(PIECES - sold, status)]
+        assert all(come(number).orders() for number in range(PIECES - sold)), "a refused order still reserves an item"
+        assert run_step(shop, machines[1], "read", product) == [expect(0, "outofstock")]
