@@ -36,9 +36,10 @@ class Service:
 
 
 _MYSQL = r"(loose[-_])?((skip|enable|disable)[-_])?"  # prefixes of an option's name
+_SHARED_CACHES = "caches could show one customer's page to another"
 SERVICES = {
     "php": Service(".ini", "web", {
-        r"thems\.|user_ini\.|auto_(pre|ap)pend_file|allow_url_include|opcache\.preload":
+        r"thems\.|user_ini\.|auto_(pre|ap)pend_file|allow_url_include|opcache\.preload|extension_dir":
             "it would let PHP run code outside a release",
         r"log_errors|error_log\b": "deployments and canaries watch the error log",
         r"realpath_cache_|opcache\.revalidate_path": "deployments rely on it to switch releases at once",
@@ -47,7 +48,10 @@ SERVICES = {
     }),
     "apache": Service(".conf", "web", {
         r"(Set|Add)Handler|ForceType|Action\b|Options|AllowOverride|(?!#).*(fcgi:|[\[,](H|handler)=)":
-            "it could make Apache run uploaded files",
+            "it could make Apache run or list uploaded files",
+        r"ErrorLog": "deployments and canaries watch the error log",
+        r"RewriteEngine\s+\"?off": "permalinks and access rules rely on it",
+        r"Header\s+(\w+\*?\s+){1,2}\"?Cache-Control|ExpiresDefault": _SHARED_CACHES,
         r"Require|</?Require|Allow\b|Satisfy|AuthMerging": "it would override the rules that protect paid downloads "
         "and hidden files. Deny requests in an HAProxy snippet",
         r"(Script)?Alias|DocumentRoot|Include": "it would reach files outside a release",
@@ -59,7 +63,12 @@ SERVICES = {
         _MYSQL + r"(wsrep|pxc|gtid|server[-_]id|binlog[-_](format|do|ignore|row[-_]image)|log[-_](bin\b|slave|replica)"
         r"|innodb[-_]autoinc|default[-_]storage|read[-_]only|auto[-_]increment|(binlog[-_])?expire[-_]logs)":
             "replication and point-in-time recovery rely on it",
-        _MYSQL + r"(sync[-_]binlog|innodb[-_](flush[-_]log|doublewrite|force))": "a power cut could lose orders",
+        _MYSQL + r"(sync[-_]binlog|innodb[-_](flush[-_](log|method)|doublewrite|force)|debug[-_]no[-_]sync)":
+            "a power cut could lose orders",
+        _MYSQL + r"(autocommit|completion[-_]type|init[-_]connect|(innodb|transaction|tx|super)[-_]read[-_]only)":
+            "the shop's writes might not be committed",
+        _MYSQL + r"(lower[-_]case[-_]table|innodb[-_](page[-_]size|data[-_](file[-_]path|home)|log[-_]group"
+        r"|undo[-_]directory))": "it must match the existing data, or the node fails at its next restart",
         _MYSQL + r"(ssl|tls|require[-_]secure|grant[-_]tables|init[-_]file|secure[-_]file|local[-_]infile)":
             "it protects the data",
         _MYSQL + r"(datadir|port\b|socket|bind[-_]address|networking|user\b)": "the jobs and proxies rely on it",
@@ -71,6 +80,7 @@ SERVICES = {
             "a snippet has only the rules acl, http-request, http-response, http-after-response and redirect",
         r"acl\s+(?!\s|custom)": "start its name with custom, because HAProxy merges ACLs that have the same name",
         r"http-\S+\s+(allow|set-src|track-sc)": "it would bypass the rate limits",
+        r"http-(after-)?response\s+\S+\s+\"?Cache-Control": _SHARED_CACHES,
         r"http-request\s+\w+-header\s+X-Forwarded-(For|Proto)\b":
             "the web servers take the client's IP and HTTPS from it",
     }),
