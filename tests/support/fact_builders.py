@@ -21,6 +21,15 @@ def seeing(facts: Facts, **changes: Any) -> Facts:
     return replace(facts, **changes)
 
 
+def with_machine(facts: Facts, name: str, **changes: Any) -> Facts:
+    """Return the facts with new values for one VM: its own fields, those of its `run`, or its `phase`."""
+    machine = facts.machines[name]
+    if "phase" in changes:
+        assert machine.stamp
+        changes["stamp"] = replace(machine.stamp, phase=changes.pop("phase"))
+    return replace(facts, machines={**facts.machines, name: machine.updated(**changes)})
+
+
 def cluster_in(facts: Facts) -> Cluster:
     """Return the database cluster, which must have been observed."""
     cluster = facts.get(DatabaseFacts).cluster

@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from tests.support.fact_builders import cluster_in, seeing
+from tests.support import sample_clusters
+from tests.support.fact_builders import cluster_in, seeing, with_machine
 from tests.support.sample_database_tier import BARE as PLATFORM
 from tests.support.sample_database_tier import (
     UUID,
@@ -28,10 +29,6 @@ from thems_jobs.core.roles.database.members import NIL_UUID
 OTHER = "99999999-2222-3333-4444-555555555555"
 NAMES = ("shop-db-1", "shop-db-2", "shop-db-3")
 LOST_VMID = 1303  # of the tier's range
-
-
-def with_machine(facts: Facts, name: str, **changes: object) -> Facts:
-    return replace(facts, machines={**facts.machines, name: replace(facts.machines[name], **changes)})  # type: ignore[arg-type]
 
 
 def refusals(facts: Facts, confirmed: str = "shop-db-1") -> set[tuple[str, str]]:
@@ -125,6 +122,24 @@ BROKEN: Mapping[str, tuple[Facts, set[tuple[str, str]]]] = {
         with_member(crashed(stopped(9), stopped(8), stopped(7)), "shop-db-3", status="non-Primary", ready=False),
         {("recovery-unreadable", "shop-db-3")},
     ),
+    "all are unreachable, which does not mean that they have no data": (
+        crashed(*[Unknown("no route to host")] * 3), {("recovery-unreadable", name) for name in NAMES}
+    ),
+    "one with a seqno but no cluster UUID": (
+        crashed(stopped(9), stopped(12, NIL_UUID), stopped(7)), {("recovery-unreadable", "shop-db-2")}
+    ),
+    "one that was joining when the last member went down": (
+        with_machine(crashed(stopped(9), stopped(8), WAITS), "shop-db-3", joining=True),
+        {("recovery-unreadable", "shop-db-3")},
+    ),
+    "one with data but no position, after the bootstrap": (
+        with_member(crashed(stopped(9), stopped(-1)), "shop-db-1", seqno=9), {("recovery-unreadable", "shop-db-2")}
+    ),
+    "one in a primary component, but not synced yet": (
+        with_member(crashed(stopped(9), stopped(9), stopped(7)), "shop-db-2", seqno=9, state=1, ready=False),
+        {("recovery-still-primary", "shop-db-2")},
+    ),
+    "no database nodes": (crashed(), {("recovery-no-data", "tier db")}),
     "two clusters": (crashed(stopped(9), stopped(8, OTHER), stopped(7)), {("recovery-uuids-differ", "cluster")}),
     "none was ever a member": (
         with_machine(crashed(stopped(-1, NIL_UUID)), "shop-db-1",
@@ -267,3 +282,41 @@ def test_a_running_node_without_quorum_is_not_advised_to_be_started() -> None:
 def test_a_vm_without_a_stamp_blocks_only_if_it_may_concern_the_database(tier: str, blocks: bool) -> None:
     facts, vm = crashed(stopped(9), stopped(8), stopped(7)), UnmanagedVm(7000, "some-vm", "shop", "no stamp", tier=tier)
     assert bool(recovery.plan(PLATFORM, replace(facts, unmanaged_vms=(vm,)), "shop-db-1").refusals) is blocks
+
+
+@pytest.mark.parametrize(
+    "facts",
+    [
+        crashed(stopped(9), replace(stopped(8), view="member")),
+        crashed(replace(WAITS, view="bootstrapped"), stopped(-1, NIL_UUID)),
+        with_machine(crashed(stopped(9), stopped(8), Unknown("no such VM")), "shop-db-3", exists=False, stamp=None),
+    ],
+    ids=["a stopped node's last view", "an empty node during the bootstrap", "a VM that is only reserved"],
+)
+def test_what_cannot_hide_newer_data_blocks_nothing(facts: Facts) -> None:
+    assert refusals(facts) == set()
+
+
+def test_a_node_that_has_synced_is_not_awaited_again() -> None:
+    facts = with_machine(facts_with_databases(PLATFORM), "shop-db-3", joining=True)
+    assert not recovery.plan(PLATFORM, facts, "shop-db-1").steps
+
+
+@pytest.mark.parametrize(("size", "found"), [(3, set()), (4, {("galera-size", "shop-db-1")})])
+def test_the_cluster_may_count_joining_nodes_but_no_unknown_ones(size: int, found: set[tuple[str, str]]) -> None:
+    facts = with_member(crashed(stopped(9), stopped(8), stopped(7)), "shop-db-1", seqno=10)
+    assert (
+        refusals(seeing(facts, cluster=sample_clusters.with_member(cluster_in(facts), "shop-db-1", size=size))) == found
+    )
+
+
+def test_only_reachable_nodes_of_unknown_state_are_queried() -> None:
+    facts = seeing(with_member(crashed(*[stopped(9)] * 5), "shop-db-1"), member_states={"shop-db-2": stopped(9)})
+    facts = with_machine(with_machine(facts, "shop-db-4", running=False), "shop-db-5", exists=False, running=False)
+    assert [machine.name for machine in recovery.list_unqueried_machines(facts, "db")] == ["shop-db-3"]
+    assert [*recovery.find_unreadable_machines(facts, "db")] == ["shop-db-4"]
+
+
+def test_after_the_bootstrap_the_plan_announces_no_second_one() -> None:
+    facts = with_member(crashed(stopped(9), stopped(8), stopped(7)), "shop-db-1", seqno=10)
+    assert [change.kind for change in recovery.plan(PLATFORM, facts, "shop-db-1").changes] == ["join", "join"]

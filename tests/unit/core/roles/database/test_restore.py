@@ -5,9 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from tests.support.fact_builders import cluster_in, seeing
-from tests.support.sample_database_tier import PLATFORM, UUID, facts_with_databases, members
-from thems_jobs.core.facts import Facts, Unknown, UnmanagedVm
+from tests.support.fact_builders import cluster_in, seeing, with_machine
+from tests.support.sample_database_tier import PLATFORM, UUID, facts_with_databases, members, stopped
+from tests.support.sample_platforms import serving
+from thems_jobs.core.facts import Facts, Phase, Unknown, UnmanagedVm
 from thems_jobs.core.plan import Action, Plan, Step, find_ready_steps
 from thems_jobs.core.planners import predict
 from thems_jobs.core.roles.database import restore
@@ -152,6 +153,7 @@ def test_the_backup_of_the_current_data_is_read_too_and_taken_again_if_it_is_dam
         return unread.name if unread else "", Action.BACKUP in {step.action for step in plan(seen).steps}
 
     assert after_reading({}) == (OLD, True)
+    assert after_reading({OLD: "it is truncated"}) == ("", True), "the restore is refused anyway"
     assert after_reading({OLD: ""}) == (safety, True)
     assert after_reading({OLD: "", safety: ""}) == ("", False)
     assert after_reading({OLD: "", safety: "it is truncated"}) == ("", True)
@@ -207,3 +209,52 @@ def test_the_backup_that_undoes_a_restore_is_the_last_one_before_it() -> None:
     backups = [take(6000, "afterwards"), replayed, take(3500, "before"), restored]
     advice = ("To undo that:", " thems-jobs restore before")
     assert restore.describe_result(backups, OLD, "UTC") == (f"The database is restored to {OLD}.", advice)
+
+
+def list_targets(facts: Facts, action: Action) -> list[str]:
+    found = plan(facts)
+    assert not found.refusals
+    return [step.target for step in found.steps if step.action is action]
+
+
+@pytest.mark.parametrize("count", [0, 3])
+def test_a_member_on_an_offline_node_is_refused(count: int) -> None:
+    vm = UnmanagedVm(1303, "shop-db-4", "shop", "node pve3 is offline")
+    facts = replace(damaged(90, 90, 88), machines=facts_with_databases(PLATFORM, count).machines, unreachable_vms=(vm,))
+    assert [one.reference for one in plan(facts).refusals] == ["node-offline"]
+
+
+@pytest.mark.parametrize(
+    "facts",
+    [damaged(41, 41, 41), damaged(41, 41, 41, running=False, copies=(replace(COPY, recovery=Recovery("", 1000)),))],
+    ids=["the nodes still take writes", "it is the result of a replay"],
+)
+def test_a_backup_with_the_same_seqno_does_not_count_if_the_data_may_differ(facts: Facts) -> None:
+    assert list_targets(facts, Action.BACKUP) == ["shop-db-1"]
+
+
+def test_empty_nodes_are_not_backed_up() -> None:
+    facts = seeing(damaged(0, 0, 0, running=False), all_member_states=dict.fromkeys(NAMES, stopped(-1, NIL_UUID)))
+    assert list_targets(facts, Action.BACKUP) == []
+
+
+def test_a_node_that_was_joining_the_old_cluster_is_joined_again_after_its_wipe() -> None:
+    facts = with_machine(damaged(90, 90, 88), "shop-db-3", joining=True)
+    assert list_targets(facts, Action.JOIN) == ["shop-db-2", "shop-db-3"]
+
+
+def test_a_vm_that_is_only_reserved_is_left_out() -> None:
+    facts = with_machine(damaged(90, 90, 88), "shop-db-3", exists=False, stamp=None)
+    assert list_targets(facts, Action.WIPE_DB) == ["shop-db-2", "shop-db-1"]
+
+
+def test_a_node_that_reports_no_version_is_not_refused_as_too_old() -> None:
+    assert not plan(damaged(90, 90, 90, copies=(replace(COPY, version="11.8.3"),))).refusals
+
+
+@pytest.mark.parametrize(("emptied_for", "discarded"), [("", ["shop-db-4"]), (OLD, [])])
+def test_a_standby_node_is_discarded_only_with_the_old_data(emptied_for: str, discarded: list[str]) -> None:
+    facts, standby = damaged(60, 55, 50, running=False), serving(PLATFORM, "db", 4, phase=Phase.READY, running=False)
+    states = {name: replace(s, emptied_for=emptied_for) for name, s in standings(facts).items()}
+    facts = seeing(facts, all_member_states=states, machines={**facts.machines, standby.name: standby})
+    assert list_targets(facts, Action.AWAIT_DESTROY) == discarded
