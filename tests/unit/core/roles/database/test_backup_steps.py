@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.support.fact_builders import cluster_in, seeing
+from tests.support.fact_builders import cluster_in, seeing, with_machine
 from tests.support.sample_database_tier import (
     BARE,
     DOWN,
@@ -33,6 +33,7 @@ from thems_jobs.core.roles.database import members as databases
 from thems_jobs.core.roles.database.facts import Backup, DatabaseFacts, Member, Proxy
 from thems_jobs.core.roles.database.members import NIL_UUID
 from thems_jobs.core.runs import approval
+from thems_jobs.core.schema.database import BackupConfig
 from thems_jobs.core.schema.platform import Platform
 
 
@@ -281,3 +282,14 @@ def test_after_a_manual_restore_the_wiped_members_join() -> None:
     assert [step.key for step in plan.steps] == [
         "join shop-db-2", "await-sync shop-db-2", "join shop-db-3", "await-sync shop-db-3",
     ]  # fmt: skip
+
+
+def test_a_platform_without_database_nodes_has_nothing_to_back_up_and_is_not_refused() -> None:
+    unstarted = with_machine(crashed(stopped(-1, NIL_UUID)), "shop-db-1", phase=Phase.BUILDING)
+    for facts in (crashed(), unstarted):
+        assert backups.plan(PLATFORM, facts, AT) == Plan(finding="There is no database to back up yet.")
+
+
+def test_an_unreachable_bucket_has_its_own_refusal() -> None:
+    (refusal,) = backups.check_backup_storage(BackupConfig(bucket="backups"), five(backup=Unknown("timeout")), "")
+    assert refusal.reference == "backup-bucket"
