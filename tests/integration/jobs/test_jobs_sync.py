@@ -142,7 +142,7 @@ def test_what_jenkins_rewrites_when_it_saves_is_no_drift(sync: Sync, jenkins: Je
     assert "workflow-job@" in jenkins.items["shop/provision"]
     before = len(jenkins.writes)
     assert sync("plan", "--detailed-exitcode")[0] == 0
-    code, _, printed = sync("apply", "--yes")
+    code, _, printed = sync("apply")  # without a change, no approval is needed
     assert (code, len(jenkins.writes)) == (0, before)
     assert "Nothing to do: all jobs match git." in printed
 

@@ -6,6 +6,7 @@ import pytest
 
 from tests.support.sample_platforms import AT, make_platform, serving, sound_facts
 from thems_jobs.core.facts import Machine, Phase
+from thems_jobs.core.plan import Action, Plan, Step
 from thems_jobs.core.planners.fleet import plan_tiers
 from thems_jobs.core.record import Approval, Lease, Record
 from thems_jobs.core.runs import approval
@@ -80,3 +81,20 @@ def test_a_run_ends_only_its_own_approval_and_not_during_another_run() -> None:
     assert approval.end_approval("0" * 12, idle) == Record()
     assert approval.end_approval("f" * 12, idle) == idle
     assert approval.end_approval("0" * 12, busy) == busy
+    assert approval.end_approval("0" * 12, Record()) == Record()
+
+
+@pytest.mark.parametrize(
+    ("first", "later"),
+    [
+        (Plan((Step(Action.CONVERGE, "shop-web-3"),)), Plan((Step(Action.PARK, "shop-web-3"),))),
+        (Plan((Step(Action.CLAIM, "gala", note="web=4"),)), Plan((Step(Action.CLAIM, "gala", note="web=8"),))),
+        (Plan(customizations=("web.yml 1111",)), Plan(customizations=("web.yml 2222",))),
+    ],
+    ids=["a VM is parked", "a claim has grown", "a customization was edited"],
+)
+def test_another_change_to_the_same_target_needs_a_new_approval(first: Plan, later: Plan) -> None:
+    given = approval.approve(first, "anna", AT, "0" * 12)
+    assert approval.check_approval(first, given.digest, given) == []
+    assert [refusal.reference for refusal in approval.check_approval(later, given.digest, given)] == ["plan-changed"]
+    assert approval.check_approval(later, "", given) == [], "no particular plan is expected"
