@@ -4,15 +4,16 @@ from dataclasses import replace
 
 import pytest
 
-from tests.support.fact_builders import seeing
-from tests.support.sample_database_tier import PLATFORM, facts_with_databases, saved
-from tests.support.sample_platforms import AT
+from tests.support.fact_builders import seeing, with_machine
+from tests.support.sample_database_tier import BARE, PLATFORM, facts_with_databases, saved
+from tests.support.sample_platforms import AT, make_platform
 from thems_jobs.core import record
-from thems_jobs.core.facts import Facts, Unknown
-from thems_jobs.core.plan import Action, Plan
+from thems_jobs.core.facts import Facts, Phase, Unknown
+from thems_jobs.core.plan import Action, Plan, Refusal
 from thems_jobs.core.planners import import_shop as planner
 from thems_jobs.core.planners.import_shop import Goal, ImportFacts
 from thems_jobs.core.record import ImportPhase, ImportState, Record, ReleaseState
+from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.shop import deploy
 from thems_jobs.core.shop.deploy import InstalledReleases, ReleaseFacts
 from thems_jobs.core.shop.lockfile import Lock, Locked
@@ -117,3 +118,100 @@ def test_the_manifest_must_have_the_old_prefix_and_no_older_code() -> None:
     versions = {"plugins/a": "1.10", "plugins/b": "1.0", "plugins/left-out": "1"}
     found = planner.check_manifest(Manifest("Shop", "silk"), lock, "shp7_", versions)
     assert [one.subject for one in found] == ["table_prefix", "plugins/a"]
+    assert not planner.check_manifest(Manifest("Shop", "silk"), lock, "wp_", {"plugins/a": "1.9"})
+
+
+READY = observe(COPIED, CLOSED)
+
+
+def list_actions(plan: Plan, *wanted: Action) -> list[Action]:
+    assert not plan.refusals
+    return [step.action for step in plan.steps if step.action in wanted]
+
+
+@pytest.mark.parametrize(
+    ("goal", "facts", "references"),
+    [
+        (GOAL, seeing(READY, installed={"shop-web-1": InstalledReleases(CLOSED, frozenset())}), {"no-web-server"}),
+        (GOAL, with_machine(READY, "shop-web-2", converged="outdated"), {"no-web-server"}),
+        (GOAL, with_machine(READY, "shop-web-2", converged="", phase=Phase.BUILDING), set()),
+        (replace(GOAL, refusals=(Refusal("import-manifest", "", "", "", ""),)), READY, {"import-manifest"}),
+    ],
+)
+def test_the_manifest_and_all_serving_web_servers_must_fit(goal: Goal, facts: Facts, references: set[str]) -> None:
+    for plan in (planner.plan_copy, planner.plan_cut_over):
+        assert list_references(plan(PLATFORM, goal, facts)) == references
+
+
+@pytest.mark.parametrize(
+    ("facts", "references"),
+    [
+        (replace(READY, record=Unknown("gone")), {"record-unreadable"}),
+        (READY.updated(ImportFacts(is_frozen=True)), {"import-order"}),
+        (READY.updated(ImportFacts((7, 70))), set()),  # these orders are the old shop's
+    ],
+)
+def test_a_copy_can_be_repeated_unless_a_cut_over_may_have_begun(facts: Facts, references: set[str]) -> None:
+    assert list_references(planner.plan_copy(PLATFORM, GOAL, facts)) == references
+
+
+@pytest.mark.parametrize(
+    ("facts", "actions"),
+    [
+        (observe(None, OWN), [Action.BACKUP, Action.SYNC_SHOP]),
+        (observe(None, ""), [Action.SYNC_SHOP, Action.BACKUP]),
+        (observe(replace(COPIED, tested=OWN, synced_at=AT - 5), CLOSED), [Action.BACKUP]),
+        (seeing(observe(replace(COPIED, tested=OWN, synced_at=AT - 5), CLOSED), backup=saved(1)), []),
+    ],
+    ids=["an own shop", "no shop", "copied", "copied and backed up"],
+)
+def test_a_copy_continues_until_this_release_is_tested(facts: Facts, actions: list[Action]) -> None:
+    plan = planner.plan_copy(PLATFORM, GOAL, facts)
+    assert list_actions(plan, Action.BACKUP, Action.SYNC_SHOP, Action.TEST_RELEASE) == [*actions, Action.TEST_RELEASE]
+
+
+@pytest.mark.parametrize(("platform", "skip"), [(PLATFORM, True), (BARE, False), (make_platform(), False)])
+def test_staging_is_skipped_on_request_or_without_backups(platform: Platform, skip: bool) -> None:
+    goal, facts = replace(GOAL, skip_staging=skip), observe(replace(COPIED, tested=""), CLOSED)
+    copy = planner.plan_copy(platform, goal, facts)
+    assert list_actions(copy, Action.SYNC_SHOP, Action.TEST_RELEASE) == [Action.SYNC_SHOP]
+    assert (planner.NO_BACKUPS in copy.warnings) is not skip
+    assert not planner.plan_cut_over(platform, goal, facts).refusals
+
+
+def test_a_cut_over_needs_write_access_to_the_old_server() -> None:
+    plan = planner.plan_cut_over(PLATFORM, GOAL, READY.updated(ImportFacts(can_freeze=False)))
+    assert list_references(plan) == {"import-source"}
+
+
+@pytest.mark.parametrize(
+    ("state", "is_frozen", "actions"),
+    [
+        (replace(COPIED, synced_at=AT), False, [Action.FREEZE_SHOP, Action.VERIFY_SHOP]),
+        (COPIED, True, [Action.VERIFY_SHOP]),
+        (replace(COPIED, server=""), False, [Action.VERIFY_SHOP]),
+        (replace(VERIFIED, server=""), False, []),
+        (OPEN, True, []),
+    ],
+)
+def test_a_cut_over_repeats_no_step_and_freezes_only_a_server(
+    state: ImportState, is_frozen: bool, actions: list[Action]
+) -> None:
+    plan = planner.plan_cut_over(PLATFORM, GOAL, observe(state, CLOSED, ImportFacts(is_frozen=is_frozen)))
+    assert list_actions(plan, Action.SYNC_SHOP, Action.FREEZE_SHOP, Action.VERIFY_SHOP) == actions
+    assert len({step.key for step in plan.steps}) == len(plan.steps)
+
+
+def test_a_rollback_before_the_comparison_only_reopens_the_old_shop() -> None:
+    assert list_references(planner.plan_rollback(PLATFORM, GOAL, observe(None, OWN))) == {"import-order"}
+    assert not planner.plan_rollback(PLATFORM, GOAL, READY).steps
+    (step,) = planner.plan_rollback(PLATFORM, GOAL, READY.updated(ImportFacts(is_frozen=True))).steps
+    assert step.action is Action.THAW_SHOP
+
+
+def test_before_any_table_is_replaced_only_a_manual_update_is_deployed() -> None:
+    known = Record(imported=replace(COPIED, phase=ImportPhase.CLOSING))
+    assert deploy.wait_for_import(known, is_scheduled=False) is None
+    hourly = deploy.wait_for_import(known, is_scheduled=True)
+    assert hourly
+    assert (hourly.steps, hourly.refusals) == ((), ())

@@ -149,3 +149,12 @@ def test_bisecting_finds_the_component_that_breaks_a_release_in_a_few_tests(coun
 
         assert lockfile.bisect(suspects, breaks) == wrong
         assert len(trials) <= 3
+
+
+def test_unchanged_updated_and_new_components_pass_the_checksum_gate() -> None:
+    newer = Locked("7.0", "https://wordpress.org/7.0.zip", "other")
+    assert lockfile.check_checksums(OLD, Lock({**OLD.parts, "wordpress": newer, "plugins/new": newer})) == []
+
+
+def test_exactly_the_required_wordpress_version_is_enough() -> None:
+    assert lockfile.check_requirements({**OLD.parts, "plugins/new": Locked("1", "new", "hh", wordpress="6.9")}) == []
