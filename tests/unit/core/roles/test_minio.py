@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from tests.support.fact_builders import seeing
+from tests.support.fact_builders import seeing, with_machine
 from tests.support.sample_database_tier import follow, order
 from tests.support.sample_platforms import make_platform, serving, sound_facts, with_logs
 from thems_jobs.core.facts import LOGS_STUCK, Facts, Phase, RunMemory, Unknown
@@ -15,11 +15,12 @@ from thems_jobs.core.monitoring.findings import _check_store
 from thems_jobs.core.monitoring.problems import Problem
 from thems_jobs.core.plan import Action, Plan, find_ready_steps
 from thems_jobs.core.planners.fleet import ignore_config_drift, plan_tiers
+from thems_jobs.core.planners.health import check_platform_health
 from thems_jobs.core.planners.node_reboot import check_reboot
 from thems_jobs.core.planners.predict import predict_step
 from thems_jobs.core.roles.monitor import LogServerFacts
 from thems_jobs.core.roles.store import StoreNode, get_store_nodes
-from thems_jobs.core.roles.store.minio import RESTART_NOTE, trust_old_cas
+from thems_jobs.core.roles.store.minio import RESTART_NOTE, check_can_stop, trust_old_cas
 from thems_jobs.core.schema.binaries import BinariesConfig, BinarySource
 from thems_jobs.core.schema.platform import Health, Network, Platform, Template, Tier
 from thems_jobs.core.schema.store import BucketConfig, Store, StoreCluster
@@ -239,3 +240,34 @@ def test_status_says_that_the_cluster_is_not_healed() -> None:
     console = Console(record=True, width=200)
     console.print(render_status(PLATFORM, make_facts(healed=False, problem="a heal is running"), Plan(), {}))
     assert "tier store: MinIO is not healed: a heal is running" in console.export_text()
+
+
+def test_a_node_that_does_not_serve_can_stop_before_a_heal() -> None:
+    facts = with_machine(make_facts(healed=False), NAMES[2], phase=Phase.BUILDING)
+    assert not check_can_stop(PLATFORM, facts, NAMES[2])
+
+
+@pytest.mark.parametrize(
+    ("old_ca", "running", "refused"), [("PEM", True, True), ("PEM", False, False), ("", True, False)]
+)
+def test_only_a_new_ca_makes_a_restart_wait_for_running_load_balancers(
+    old_ca: str, running: bool, refused: bool
+) -> None:
+    facts = outdate(make_facts(outdated=True, old_ca=old_ca))
+    facts = with_machine(facts, "shop-lb-2", converged="old", renewed=True, running=running)
+    assert list_refused(plan(facts)) == ({("store-restart-needed", "shop-lb-2")} if refused else set())
+
+
+def test_a_pending_restart_does_not_make_the_platform_unhealthy() -> None:
+    assert not check_platform_health(PLATFORM, outdate(make_facts(outdated=True)))
+
+
+def test_a_fifth_node_can_be_removed() -> None:
+    facts, fifth = make_facts(), serving(PLATFORM, "store", 5, phase=Phase.BUILDING)
+    found = plan(replace(facts, machines={**facts.machines, fifth.name: fifth}))
+    assert not found.refusals
+    assert f"destroy {fifth.name}" in {step.key for step in found.steps}
+
+
+def test_another_flavour_does_not_refuse_an_empty_plan() -> None:
+    assert not plan_tiers(PLATFORM, make_facts(flavour="seaweedfs"), {"web": 2}).refusals

@@ -5,14 +5,15 @@ from dataclasses import replace
 
 import pytest
 
-from tests.support.fact_builders import seeing
+from tests.support.fact_builders import seeing, with_machine
 from tests.support.sample_database_tier import follow, order
 from tests.support.sample_platforms import make_platform, serving, sound_facts
-from thems_jobs.core.facts import Facts, Unknown
-from thems_jobs.core.plan import Action, Plan
+from thems_jobs.core.facts import Facts, Phase, Unknown
+from thems_jobs.core.plan import Action, Plan, Step, apply_dependencies
 from thems_jobs.core.planners.fleet import ignore_config_drift, plan_tiers
 from thems_jobs.core.planners.health import check_platform_health
 from thems_jobs.core.roles.store import StoreNode, get_store_nodes
+from thems_jobs.core.roles.store.rules import plan_additions
 from thems_jobs.core.roles.store.seaweedfs import end_joins, plan_metadata_backup
 from thems_jobs.core.schema.platform import Health, Network, Platform, Template, Tier
 from thems_jobs.core.schema.shop import Administrator, ShopConfig, Uploads
@@ -204,3 +205,43 @@ def test_the_platform_is_degraded_while_a_volume_has_one_replica() -> None:
     emptied = replace(get_store_nodes(facts)["shop-store-2"], copies={})  # type: ignore[type-var]
     (refusal,) = check_platform_health(PLATFORM, answering(facts, shop_store_2=emptied))
     assert refusal.measured == "2 volumes have too few replicas"
+
+
+def test_a_new_node_joins_after_the_others_have_the_new_key() -> None:
+    platform, facts = with_another_key()
+    steps = [*(Step(Action.CONVERGE, f"shop-store-{n}") for n in (1, 2, 3)), Step(Action.JOIN, "shop-store-4")]
+    *others, join = apply_dependencies(steps, plan_additions(platform, facts, steps, {}).dependencies)
+    assert join.after == {step.key for step in others}
+
+
+def test_only_reachable_web_servers_with_uploads_need_the_new_key_first() -> None:
+    platform, facts = with_another_key()
+    steps = [Step(Action.CONVERGE, name) for name in facts.machines if name != "shop-web-2"]
+    assert plan_additions(platform, facts, [*steps, Step(Action.UNDRAIN, "shop-web-2")], {}).refusals
+    assert not plan_additions(platform, with_machine(facts, "shop-web-2", running=False), steps, {}).refusals
+    assert not plan_additions(replace(platform, shop=replace(SHOP, uploads=None)), facts, steps, {}).refusals
+
+
+def test_old_secrets_block_nothing_unless_the_plan_changes_the_stores_key() -> None:
+    platform, facts = with_another_key()
+    assert not plan_tiers(platform, facts, {"web": 3}).refusals
+    same_key = replace(facts, configurations={**facts.configurations, "store": "other roles+old"})
+    assert not plan_tiers(platform, same_key, {"store": 3}).refusals
+
+
+@pytest.mark.parametrize(("name", "phase"), [("shop-store-2", Phase.SERVING), ("shop-store-4", Phase.BUILDING)])
+def test_a_node_that_is_removed_or_does_not_serve_yet_need_not_be_ready(name: str, phase: Phase) -> None:
+    facts = with_machine(with_store(4), name, phase=phase)
+    facts = answering(facts, **{name: replace(get_store_nodes(facts)[name], ready=False)})  # type: ignore[type-var]
+    assert ("store-node-down", name) not in refused(facts, 3, "shop-store-2")
+
+
+def test_only_vms_with_the_old_key_wait_or_are_awaited() -> None:
+    platform, facts = with_another_key()
+    for name in ("shop-web-2", "shop-store-2", "shop-store-3"):
+        facts = with_machine(facts, name, converged="roles+new", renewed=True)
+    steps = [*(Step(Action.CONVERGE, name) for name in facts.machines), Step(Action.JOIN, "shop-store-1")]
+    ordered = apply_dependencies(steps, plan_additions(platform, facts, steps, {}).dependencies)
+    assert {step.key: step.after for step in ordered if step.after} == {
+        "converge shop-store-1": {"converge shop-web-1"}
+    }
