@@ -11,6 +11,7 @@ from tests.support.sample_database_tier import PLATFORM, facts_with_databases, s
 from tests.support.sample_platforms import AT
 from thems_jobs.cli.parameters import ScaleOptions, read_scale
 from thems_jobs.core import load_test, record
+from thems_jobs.core.facts import Unknown
 from thems_jobs.core.load_test import Limits, Result, Stage
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.plan import Action, Plan
@@ -77,7 +78,21 @@ def test_it_runs_on_temporary_vms_until_the_record_has_a_new_result() -> None:
     assert (actions.count(Action.CLONE), actions.count(Action.DESTROY), actions.count(Action.LOAD_TEST)) == (2, 2, 1)
     assert not {Action.JOIN, Action.ADD_BACKEND} & {*actions}
     assert not planner.plan(PLATFORM, CAPACITY.at, facts).steps
-    assert planner.plan(PLATFORM, AT, seeing(facts, backup=None)).refusals[0].reference == "backup-missing"
+
+
+@pytest.mark.parametrize(
+    ("changes", "references"),
+    [
+        ({}, []),
+        ({"backup": None}, ["backup-missing"]),
+        ({"backup": Unknown("it is not mounted")}, ["backup-folder"]),
+        ({"record": Record()}, ["backup-missing"]),
+        ({"record": Unknown("gone")}, ["record-unreadable"]),
+    ],
+)
+def test_it_needs_a_release_and_a_backup(changes: dict[str, Any], references: list[str]) -> None:
+    facts = seeing(FACTS, backup=saved(900), record=Record(delivered=ReleaseState("a" * 64)))
+    assert [one.reference for one in planner.plan(PLATFORM, AT, seeing(facts, **changes)).refusals] == references
 
 
 def plan_scale(capacity: Capacity | None = CAPACITY, **asked: object) -> Plan:
@@ -98,6 +113,7 @@ def test_shoppers_become_vms_with_headroom_and_the_plan_shows_how() -> None:
         "One database node handles 900 shoppers, and 5 handle 2,500",
     )
     assert get_claimed(plan_scale(shoppers=10)) == "web=2"
+    assert [get_claimed(plan_scale(shoppers=count)) for count in (769, 770)] == ["web=2", "web=3"]
     assert get_claimed(plan_scale(shoppers=10, tiers={"web": 4})) == "web=4"
 
 
@@ -110,7 +126,9 @@ def test_too_many_shoppers_are_refused_with_the_limit_and_what_sets_it() -> None
 
 
 def test_a_missing_old_or_outdated_load_test_is_named() -> None:
-    assert [one.reference for one in plan_scale(None, shoppers=10).refusals] == ["load-test-missing"]
+    assert not plan_scale(shoppers=10).warnings
+    for missing in (None, replace(CAPACITY, tiers={"renamed": CAPACITY.tiers["web"]})):
+        assert [one.reference for one in plan_scale(missing, shoppers=10).refusals] == ["load-test-missing"]
     stale = Capacity(AT - 100 * 86400, 0.1, {"web": TierCapacity(500, 0, "64 cores")})
     assert [one[:24] for one in plan_scale(stale, shoppers=10).warnings] == [
         "The load test had a web ",

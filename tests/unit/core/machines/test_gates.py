@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.fact_builders import seeing
+from tests.support.fact_builders import seeing, with_machine
 from tests.support.sample_platforms import AT, make_platform, serving, sound_facts
 from thems_jobs.core.facts import (
     BackendList,
@@ -19,10 +19,12 @@ from thems_jobs.core.facts import (
     UnmanagedVm,
 )
 from thems_jobs.core.machines import gates
-from thems_jobs.core.plan import Action
+from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.planners.fleet import plan_tiers
 from thems_jobs.core.record import Lease
 from thems_jobs.core.roles.balancer import BalancerFacts
+from thems_jobs.core.roles.registry import compute_tier_usages
+from thems_jobs.core.roles.web import plan_additions
 from thems_jobs.core.schema.database import Database
 from thems_jobs.core.schema.platform import Platform
 
@@ -276,3 +278,41 @@ def test_backend_lists_that_differ_after_a_killed_run_are_reconciled(
     plan = plan_tiers(PLATFORM, facts, {"web": 2})
     assert plan.steps
     assert plan.refusals == ()
+
+
+OFFLINE_BALANCER = UnmanagedVm(1202, "shop-lb-3", "shop", "node pve3 is offline", runs=True)
+
+
+@pytest.mark.parametrize(
+    ("changes", "blocked", "allowed"),
+    [
+        ({"templates": {}}, Action.CLONE, Action.DRAIN),
+        ({"nodes": {}}, Action.STOP, Action.REMOVE_BACKEND),
+        ({"unreachable_vms": (UnmanagedVm(1150, "", "shop", "node pve3 is offline"),)}, Action.CLONE, Action.DRAIN),
+        ({"unreachable_vms": (OFFLINE_BALANCER,)}, Action.DRAIN, Action.CONVERGE),
+    ],
+)
+def test_a_gate_blocks_only_the_steps_that_it_concerns(
+    changes: dict[str, Any], blocked: Action, allowed: Action
+) -> None:
+    facts = sound_facts(PLATFORM, **changes)
+    usages = compute_tier_usages(PLATFORM, facts)
+    assert gates.check_gates(PLATFORM, facts, usages, [Step(blocked, "shop-web-1", node="pve1")], ())
+    assert not gates.check_gates(PLATFORM, facts, usages, [Step(allowed, "shop-web-1")], ())
+
+
+def test_a_vm_that_is_only_reserved_is_on_no_offline_node() -> None:
+    facts = with_machine(sound_facts(PLATFORM), "shop-web-2", exists=False, node="")
+    assert not gates.check_nodes(facts, [Step(Action.CLONE, "shop-web-2")])
+
+
+def test_a_load_balancer_on_an_offline_node_may_be_the_vip_holder() -> None:
+    taken = {PLATFORM.balancing.vip: "a host responds there"}
+    facts = sound_facts(PLATFORM, vip_holders=(), taken_addresses=taken, unreachable_vms=(OFFLINE_BALANCER,))
+    assert references(PLATFORM, facts) == ["node-offline"]
+    assert not gates.check_free_vip(PLATFORM, facts, "lb")
+
+
+def test_load_balancers_may_disagree_about_a_vm_that_does_not_serve() -> None:
+    facts = with_machine(disagreeing(), "shop-web-1", phase=Phase.DRAINING)
+    assert not plan_additions(PLATFORM, facts, [Step(Action.CLONE, "shop-web-3")], {}).refusals

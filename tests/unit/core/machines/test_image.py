@@ -158,6 +158,7 @@ def test_every_node_s_template_needs_a_vmid_before_the_first_is_built(platform: 
     platform, facts = three_local_nodes(platform, taken_vmids=frozenset(range(1100, 1199)))
     (refusal,) = plan_build(platform, "web", AT - 1, facts).refusals
     assert (refusal.reference, refusal.measured) == ("vmid-range-exhausted", "2 free VMIDs in 1100-1199")
+    assert not plan_build(platform, "web", AT - 1, replace(facts, taken_vmids=facts.taken_vmids - {1198})).refusals
 
 
 def test_a_missing_guest_agent_is_installed_after_cloud_init_and_before_any_secret_is_sent(platform: Platform) -> None:

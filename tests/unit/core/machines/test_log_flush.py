@@ -116,3 +116,9 @@ def test_a_vm_that_is_being_destroyed_does_not_change_the_names_of_new_ones(phas
     for step in find_ready_steps(plan, frozenset()):
         rest = plan_tiers(platform, predict.predict_step(platform, facts, plan, step), {"lb": 2})
         assert [change.machine for change in rest.changes if change.kind == "create"] == ["shop-lb-3"], step.key
+
+
+@pytest.mark.parametrize(("health", "flushed"), [("ok", True), ("it does not respond", False)])
+def test_a_plan_that_holds_no_vm_flushes_logs_only_while_the_log_server_is_up(health: str, flushed: bool) -> None:
+    steps = done_to(plan_tiers(PLATFORM, seen(health), {"web": 2}, patient=False), "shop-web-3")
+    assert ("flush-logs" in steps, "stop" in steps) == (flushed, True)

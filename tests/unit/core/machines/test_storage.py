@@ -5,6 +5,7 @@ from typing import Any
 
 from tests.support.sample_platforms import AT, make_platform, serving, sound_facts
 from thems_jobs.core.facts import Facts, Phase, Storage, TemplateImage
+from thems_jobs.core.machines.storage import Disk, check_free_space
 from thems_jobs.core.plan import Action, Plan, estimate_step_s
 from thems_jobs.core.planners.fleet import plan_tiers
 from thems_jobs.core.schema.platform import Platform
@@ -60,6 +61,9 @@ def test_a_strict_replacement_shares_a_node_only_with_its_predecessor_and_only_i
     replaced = frozenset({"shop-web-2"})
     assert list_targets(plan_tiers(STRICT, local(STRICT, 3), {"web": 3}, replaced)) == ["pve2"]
     assert list_targets(plan_tiers(STRICT, local(STRICT, 2), {"web": 2}, replaced)) == ["pve3"]
+    busy = local(STRICT, 2)
+    busy = replace(busy, nodes={**busy.nodes, "pve3": replace(busy.nodes["pve3"], memory_used_mib=1 << 17)})
+    assert list_targets(plan_tiers(STRICT, busy, {"web": 2}, replaced)) == ["pve3"], "although pve2 has more memory"
 
 
 def test_a_full_clone_gets_time_for_the_size_of_its_disk() -> None:
@@ -79,3 +83,9 @@ def test_a_vip_that_another_host_has_is_refused() -> None:
     facts = sound_facts(SPREAD, web=0, lb=0, vip_holders=(), taken_addresses={"10.77.0.10": "a host responds there"})
     (refusal,) = plan_tiers(SPREAD, facts, {"lb": 2, "web": 2}).refusals
     assert (refusal.reference, refusal.required) == ("ip-range-exhausted", "a free VIP")
+
+
+def test_each_storage_must_hold_only_its_own_disks_and_an_unknown_one_holds_none() -> None:
+    storages = [Storage("large", "pve1", True, True, 8 * 1024), Storage("small", "pve1", True, True, 4 * 1024)]
+    disks = [Disk("large", "pve1", 8), Disk("small", "pve1", 4), Disk("unknown", "pve1", 1)]
+    assert [refusal.subject for refusal in check_free_space(storages, disks, "new VM")] == ["storage unknown"]

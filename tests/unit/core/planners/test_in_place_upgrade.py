@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.support.fact_builders import cluster_in, seeing
+from tests.support.fact_builders import cluster_in, seeing, with_machine
 from tests.support.sample_database_tier import PLATFORM, facts_with_databases
 from tests.support.sample_platforms import AT
 from tests.support.sampling import sample
@@ -75,3 +75,14 @@ def test_a_member_whose_upgrade_failed_gets_its_old_packages_back() -> None:
     assert "reject" in actions
     assert actions.index("revert-packages") < actions.index("serve")
     assert [refusal.reference for refusal in back.refusals] == ["canary-failed"]
+
+
+@pytest.mark.parametrize(
+    ("promotion", "packages", "actions"),
+    [(Promotion.PENDING, "", set()), (Promotion.DONE, "debian@1", {"revert-packages"})],
+)
+def test_only_new_packages_are_reverted_and_only_a_pending_template_is_rejected(
+    promotion: Promotion, packages: str, actions: set[str]
+) -> None:
+    back = plan(with_machine(with_template(promotion), "shop-db-2", soak="it lags", packages=packages))
+    assert {step.action for step in back.steps} & {"revert-packages", "reject"} == actions

@@ -2,12 +2,14 @@
 
 import random
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
 from tests.support.fact_builders import seeing
 from tests.support.sample_database_tier import PLATFORM, facts_with_databases, follow, members, saved
-from thems_jobs.core.facts import Facts, Unknown
+from tests.support.sample_platforms import serving
+from thems_jobs.core.facts import Facts, Phase, Unknown
 from thems_jobs.core.plan import Action, Plan
 from thems_jobs.core.planners import restore_test
 from thems_jobs.core.planners.fleet import plan_tiers
@@ -57,3 +59,21 @@ def test_a_missing_backup_or_backup_directory_is_refused() -> None:
     assert [refusal.reference for refusal in restore_test.plan(PLATFORM, missing).refusals] == ["backup-missing"]
     away = seeing(missing, backup=Unknown("it does not exist"))
     assert [refusal.reference for refusal in restore_test.plan(PLATFORM, away).refusals] == ["backup-folder"]
+
+
+@pytest.mark.parametrize(
+    ("changes", "reference"),
+    [({"quorate": False}, "no-quorum"), ({"taken_vmids": frozenset(range(1300, 1400))}, "vmid-range-exhausted")],
+)
+def test_the_common_gates_apply_to_a_temporary_vm(changes: dict[str, Any], reference: str) -> None:
+    assert [one.reference for one in restore_test.plan(PLATFORM, seeing(with_backup(), **changes)).refusals] == [
+        reference
+    ]
+
+
+def test_a_standby_vm_gives_up_the_last_vmid() -> None:
+    facts, standby = with_backup(), serving(PLATFORM, "db", 4, phase=Phase.READY, running=False)
+    facts = replace(facts, machines={**facts.machines, standby.name: standby}, taken_vmids=frozenset(range(1300, 1400)))
+    plan = restore_test.plan(PLATFORM, facts)
+    assert not plan.refusals
+    assert "await-destroy shop-db-4" in next(step.after for step in plan.steps if step.action is Action.CLONE)

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.support.fact_builders import seeing
+from tests.support.fact_builders import seeing, with_machine
 from tests.support.sample_platforms import AT, make_platform, sound_facts
 from tests.support.sampling import sample
 from thems_jobs.core.facts import Facts, Machine, Phase, Promotion, TemplateImage
@@ -226,3 +226,29 @@ def test_a_failed_canary_is_not_undrained_when_the_run_yields() -> None:
         assert {change.machine: change.kind for change in plan_tiers(PLATFORM, later, {"web": 4}).changes}[
             name
         ] == "remove"
+
+
+@pytest.mark.parametrize(
+    ("upgraded", "failed_back", "is_rejected", "keys"),
+    [
+        (True, False, False, ["fail-back shop-lb-1", "reject debian"]),
+        (True, True, False, ["reject debian"]),
+        (True, True, True, []),
+        (False, False, False, ["fail-back shop-lb-1"]),
+    ],
+)
+def test_after_a_failed_failover_the_old_vm_takes_over_and_the_template_is_rejected(
+    upgraded: bool, failed_back: bool, is_rejected: bool, keys: list[str]
+) -> None:
+    facts = with_template(sound_facts(PLATFORM, web=3), Promotion.DONE)
+    build = facts.templates["lb"][0].build
+    facts = with_machine(facts, "shop-lb-1", outage="got no response", failed_back=failed_back)
+    facts = with_machine(facts, "shop-lb-2", packages=build if upgraded else "")
+    back = plan(replace(facts, unpromoted_builds=frozenset([build] if is_rejected else [])))
+    assert [step.key for step in back.steps] == keys
+    assert [refusal.reference for refusal in back.refusals] == ["failover-failed"]
+
+
+def test_a_failed_canary_that_could_take_the_vip_is_stopped() -> None:
+    facts = with_machine(with_template(sound_facts(PLATFORM, web=3, lb=3)), "shop-lb-3", soak="its smoke test failed")
+    assert "await-stop shop-lb-3" in {step.key for step in plan(facts).steps}
