@@ -3,13 +3,14 @@
 import subprocess
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from tests.support.sample_platforms import make_platform, sound_facts
-from thems_jobs.core.facts import Facts
+from thems_jobs.core.facts import Facts, Unknown
 from thems_jobs.core.machines.gates import refuse_changed_host_keys
-from thems_jobs.core.plan import Action, Plan, Refusal
+from thems_jobs.core.plan import Action, Plan, Refusal, Step
 from thems_jobs.core.planners.predict import predict_plan
 from thems_jobs.jobs import provision
 from thems_jobs.jobs.accept_host_keys import ReportedKeys, format_fingerprint, plan, validate
@@ -81,3 +82,28 @@ def test_the_fingerprint_is_the_one_of_openssh(tmp_path: Path) -> None:
     command = ["ssh-keygen", "-t", "ed25519", "-N", "", "-f", str(tmp_path / "key")]
     printed = subprocess.run(command, capture_output=True, text=True, check=True).stdout
     assert format_fingerprint((tmp_path / "key.pub").read_text()) in printed.split()
+
+
+@pytest.mark.parametrize(
+    ("changes", "references"),
+    [
+        ({}, []),
+        ({"quorate": False}, ["no-quorum"]),
+        ({"record": Unknown("gone")}, ["record-unreadable"]),
+        ({"nodes": {}}, ["node-offline"]),
+    ],
+)
+def test_a_new_key_is_accepted_if_the_common_gates_pass(changes: dict[str, Any], references: list[str]) -> None:
+    facts = replace(with_changed_keys({"shop-web-1": NEW}), **changes)
+    assert [one.reference for one in refuse_changed_host_keys(facts, plan(PLATFORM, [], facts)).refusals] == references
+
+
+def test_a_vm_with_its_known_key_can_boot() -> None:
+    booting = Plan((Step(Action.AWAIT_BOOT, "shop-web-2"),))
+    assert refuse_changed_host_keys(with_changed_keys({"shop-web-1": NEW}), booting) == booting
+
+
+def test_the_repairs_of_other_vms_continue() -> None:
+    steps = (Step(Action.AWAIT_BOOT, "shop-web-1"), Step(Action.START, "shop-web-2"))
+    whole = Plan(steps, repairs=frozenset(step.key for step in steps))
+    assert refuse_changed_host_keys(with_changed_keys({"shop-web-1": NEW}), whole).repairs == {"start shop-web-2"}

@@ -3,6 +3,7 @@
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import Any
 
 import pytest
 import trustme
@@ -10,14 +11,16 @@ from rich.console import Group
 from rich.text import Text
 
 from tests.support.fact_builders import seeing
-from tests.support.sample_platforms import make_platform, sound_facts
+from tests.support.sample_platforms import AT, make_platform, sound_facts
 from thems_jobs.config.certificate_file import read_certificate
 from thems_jobs.core.certificate import Certificate, certificates_due
+from thems_jobs.core.facts import BackendList, Unknown
 from thems_jobs.core.plan import Plan
 from thems_jobs.core.planners.fleet import plan_tiers
 from thems_jobs.core.roles.balancer import NO_CERTIFICATE
 from thems_jobs.core.schema.platform import AcmeConfig, Https
 from thems_jobs.errors import UsageError
+from thems_jobs.jobs import certificate as job
 from thems_jobs.output.status import render_status
 
 AUTHORITY = trustme.CA()
@@ -95,3 +98,24 @@ def test_status_shows_the_expiry(days: int, style: str) -> None:
     (line,) = [part for part in view.renderables if "the certificate for shop.example.com expires on" in str(part)]
     assert isinstance(line, Text)
     assert str(line.style) == style
+
+
+def plan_renewal(https: Https, **changes: Any) -> Plan:
+    platform = make_platform()
+    platform = replace(platform, balancing=replace(platform.balancing, https=https))
+    return job.plan(platform, sound_facts(platform, **changes))
+
+
+@pytest.mark.parametrize(("days", "references"), [(3, []), (2, ["certificate-expiring"])])
+def test_a_certificate_file_is_refused_shortly_before_it_expires(days: int, references: list[str]) -> None:
+    held = {"": Certificate(("shop.example.com",), AT + days * 86400, "d")}
+    plan = plan_renewal(Https("certificate.pem"), certificates=held)
+    assert ([refusal.reference for refusal in plan.refusals], plan.steps) == (references, ())
+
+
+def test_acme_needs_one_reachable_load_balancer_and_warns_of_the_others() -> None:
+    https, views = Https(acme=AcmeConfig("key")), {"shop-lb-1": BackendList({}, "1"), "shop-lb-2": Unknown("no route")}
+    assert [refusal.reference for refusal in plan_renewal(https, serving={}).refusals] == ["no-balancer"]
+    plan = plan_renewal(https, serving=views, certificates={"shop-lb-1": None})
+    assert ([step.target for step in plan.steps], plan.refusals) == (["shop-lb-1"], ())
+    assert [line.split()[0] for line in plan.warnings if "unreachable" in line] == ["shop-lb-2"]

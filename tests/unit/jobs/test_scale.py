@@ -504,3 +504,8 @@ def test_an_expired_claim_frees_its_capacity() -> None:
     assert warnings(BALANCERS, record=Record(claims=(claim,)), web=6, free_mib=1000) == ()
     longer = replace(claim, until=AT + 9 * DAY)
     assert len(warnings(BALANCERS, record=Record(claims=(longer,)), web=6, free_mib=1000)) == 1
+
+
+def test_an_unknown_claim_cannot_be_extended() -> None:
+    (refusal,) = planned(Parameters(extend="gaal", until=AT + HOUR, by="anna"), by_calendar(Record(), GALA)).refusals
+    assert (refusal.reference, refusal.required) == ("unknown-claim", "one of gala")
