@@ -204,6 +204,11 @@ def test_after_a_ca_rotation_only_the_new_ca_is_trusted(shop: Shop, web: Vm) -> 
 def test_a_run_that_halts_shows_why(shop: Shop, web: Vm) -> None:
     broken = "/etc/apache2/conf-enabled/broken.conf"
     on(shop, web, f"echo ShopDemo on > {broken}; systemctl stop apache2")
+
+    def is_down() -> bool:
+        return all(shop.table(vm)["servers"][web.name]["state"] == "down" for vm in shop.tier("balancer"))
+
+    eventually(is_down, "the health checks do not notice", 60)
     run = shop.run("provision", "web", "--yes", exit_code=6)
     on(shop, web, f"rm {broken}")
     assert "Invalid command" in "\n".join(run.report["lines"]), run
