@@ -43,13 +43,18 @@ def test_the_examples_are_rolled_out_under_traffic(shop: DatabaseShop) -> None:
     assert ask_all(shop, "sudo mariadb -Ne 'SELECT @@long_query_time'", "db") == {"0.500000"}
     assert ask_all(shop, "cut -d' ' -f2- /etc/motd", *TIERS) == {"is operated by Example Hosting."}
     assert [fetch(shop, path).status_code for path in ("/wp-login.php", "//WP-%61dmin/")] == [403, 403]
+    assert fetch(shop, "/wp-admin/js/password-strength-meter.min.js").ok
+    assert "log out" in fetch(shop, "/wp-login.php?action=logout").text, "WordPress asks for confirmation"
     assert fetch(shop, "/?s=dress").headers["Referrer-Policy"] == "strict-origin-when-cross-origin"
     assert "Nothing to do" in shop.run(*PROVISION).said
 
 
 def test_a_bad_snippet_changes_nothing(shop: DatabaseShop) -> None:
     write_custom(shop.layout.directory, {"php/a.ini": "memory_limit = 512M", "apache/b.conf": "\nHeadr set A {{ b }}"})
-    assert "apache/b.conf:2: Invalid command 'Headr'" in shop.run(*PROVISION, exit_code=6).report["message"]
+    run = shop.run(*PROVISION, exit_code=6)
+    assert "apache/b.conf:2: Invalid command 'Headr'" in run.report["message"]
+    assert "Correct that line in custom/" in run.said
+    assert run.said.count(" converge failed") == 1, "only the first web server is tried"
     assert ask_all(shop, "grep -c 512M /etc/thems-php/conf.d/90-shop.ini || true", "web") == {"0"}
 
 

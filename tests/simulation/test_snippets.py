@@ -40,9 +40,9 @@ def test_a_snippet_that_fails_the_smoke_test_is_rolled_back_in_every_run(schedul
     schedule.world.is_faulty = lambda vm: vm.snippets == BAD
     commit(schedule, BAD)
     for _ in range(2):
-        assert (
-            "previous snippets again" in halted(schedule, provision_wish(schedule.platform), "converge-failed").message
-        )
+        outcome = halted(schedule, provision_wish(schedule.platform), "converge-failed")
+        assert "previous snippets again" in outcome.message
+        assert sorted(step.outcome for step in outcome.steps if step.action == "converge") == ["aborted", "failed"]
         assert list_snippets(schedule) == [GOOD, GOOD]
 
 

@@ -17,7 +17,8 @@ HOOKED_JOBS = (
     "wordpress-update",
 )  # fmt: skip
 ONE_AT_A_TIME = (
-    "Any other snippets are removed. Serving VMs change one at a time, with a smoke test; the estimate leaves that out."
+    "Any other snippets are removed. In each tier, serving VMs change one at a time, with a smoke test. "
+    "That takes several times the estimate."
 )
 NOT_DYNAMIC = "A database setting that is not dynamic takes effect at a node's next restart."
 
@@ -50,7 +51,6 @@ SERVICES = {
         r"(Set|Add)Handler|ForceType|Action\b|Options|AllowOverride|(?!#).*(fcgi:|[\[,](H|handler)=)":
             "it could make Apache run or list uploaded files",
         r"ErrorLog": "deployments and canaries watch the error log",
-        r"RewriteEngine\s+\"?off": "permalinks and access rules rely on it",
         r"Header\s+(\w+\*?\s+){1,2}\"?Cache-Control|ExpiresDefault": _SHARED_CACHES,
         r"Require|</?Require|Allow\b|Satisfy|AuthMerging": "it would override the rules that protect paid downloads "
         "and hidden files. Deny requests in an HAProxy snippet",

@@ -44,6 +44,7 @@ class StepResult:
     message: str = ""
     screenshots: tuple[ScreenshotPair, ...] = ()
     warnings: tuple[str, ...] = ()
+    is_untried: bool = False  # `error` kept the step from starting, so it is shown as aborted, not as failed
 
 
 @dataclass(frozen=True)

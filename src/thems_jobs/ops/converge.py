@@ -45,7 +45,7 @@ def converge(
     for step in sorted(careful, key=lambda one: usage.get(one.target).holds_vip or usage.get(one.target).goes_last):
         error = next((result.error for result in results.values() if result.error), None)
         if error := error or mark_outdated(step).error:
-            results[step.key] = StepResult(error)
+            results[step.key] = StepResult(error, is_untried=True)
         elif works:
             results[step.key] = _converge_and_test(platform, clients, facts, step)
         else:
@@ -104,8 +104,10 @@ def _converge_batch(
     )
     converged = facts.configurations.get(tier, "")
     learned = {"renewed": True, "warm": False, "converged": converged, "health": "", "certified_until": 0.0}
+    is_snippet = any(f"{name}:" in error for error in errors.values() for name in read_custom(platform).snippets)
+    remedy = "Correct that line in custom/, then run this again." if is_snippet else clients.ansible.log_hint
     return {
-        step.key: StepResult(translate_error(step.target, error, clients.ansible.log_hint, "converge-failed"))
+        step.key: StepResult(translate_error(step.target, error, remedy, "converge-failed"))
         if (error := errors.get(step.target, ""))
         else StepResult(learned=learned)
         for step in steps

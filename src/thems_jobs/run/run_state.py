@@ -140,7 +140,7 @@ class Run:
         for call in [call for call in self.calls if call.done()]:
             for step in self.calls.pop(call):
                 done = call.result().get(step.key) or StepResult()
-                self.end(step, done.error, message=done.message, screenshots=done.screenshots)
+                self.end(step, done.error, "aborted" if done.is_untried else "", done.message, done.screenshots)
                 self.warnings += [warning for warning in done.warnings if warning not in self.warnings]
                 results.append((step, done))
         return results

@@ -3,6 +3,7 @@
 Both are idempotent and resume after an interruption.
 """
 
+import argparse
 import gzip
 import json
 import sys
@@ -28,7 +29,10 @@ SENDER_METHODS = ["event.acknowledge", "event.get", "hanode.get"]
 
 
 def main() -> None:
-    {"schema": load_schema, "accounts": ensure_accounts}[sys.argv[1]]()
+    commands = {"schema": load_schema, "accounts": ensure_accounts}
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("command", choices=commands)
+    commands[parser.parse_args().command]()
 
 
 def query(statements: str) -> str:

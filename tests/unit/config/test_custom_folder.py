@@ -50,7 +50,6 @@ def load(folder: Path, files: dict[str, str]) -> Platform:
         ("mysql/a.cnf", "[mysqld]\ninnodb_page_size = 4k", "must match the existing data"),
         ("mysql/a.cnf", "[mysqld]\nlower_case_table_names = 1", "must match the existing data"),
         ("apache/a.conf", "ErrorLog /dev/null", "watch the error log"),
-        ("apache/a.conf", "RewriteEngine On\nRewriteEngine off", "a.conf:2: 'RewriteEngine off' is not"),
         ("apache/a.conf", 'Header always set Cache-Control "public"', "one customer's page"),
         ("haproxy/a.cfg", "http-response set-header cache-control public", "one customer's page"),
         ("php/a.ini", "extension_dir = /opt", "outside a release"),
@@ -124,6 +123,8 @@ def test_a_halted_run_is_not_resumed_with_a_snippet_that_nobody_approved(tmp_pat
     assert check_approval(plan("memory_limit = 256M", "shop-web-2"), whole.digest, approved) == []
     (refusal,) = check_approval(plan("memory_limit = 1M", "shop-web-2"), whole.digest, approved)
     assert "custom/php/a.ini has changed" in str(refusal)
+    (unstarted,) = check_approval(plan("memory_limit = 1M", "shop-web-1", "shop-web-2"), whole.digest, None)
+    assert "git log -p custom/" in unstarted.remedy
 
 
 def test_every_job_that_changes_something_has_hooks() -> None:

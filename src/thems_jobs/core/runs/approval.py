@@ -95,10 +95,11 @@ def check_approval(plan: Plan, expected: str, approved: Approval | None) -> list
     if known and not unapproved:
         return []
     new = f"new in this plan: {', '.join(unapproved)}; " if known and any(known.changes.values()) else ""
+    custom = " An edited snippet, role or hook does not show in it: git log -p custom/" if plan.customizations else ""
     return [
         Refusal(
             "plan-changed", "plan", f"{new}its digest is {plan.digest}", f"{expected}, or what remains of that plan",
             "The platform or the version of thems-jobs has changed since the approval. Review the new plan and "
-            "approve it again.",
+            f"approve it again.{custom}",
         )
     ]  # fmt: skip
