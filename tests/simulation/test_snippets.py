@@ -36,6 +36,14 @@ def list_snippets(schedule: Schedule) -> list[dict[str, str]]:
     return [vm.snippets for vm in sorted(schedule.in_use("lb"), key=lambda vm: vm is schedule.world.current_holder())]
 
 
+def test_the_timeline_shows_one_vm_after_the_other(schedule: Schedule) -> None:
+    commit(schedule, {"haproxy/a.cfg": "http-response del-header A"})
+    outcome = schedule.run(provision_wish(schedule.platform))
+    assert outcome
+    first, second = sorted((step.started_at, step.ended_at or 0) for step in outcome.steps if step.action == "converge")
+    assert first[0] < first[1] <= second[0] < second[1]
+
+
 def test_a_snippet_that_fails_the_smoke_test_is_rolled_back_in_every_run(schedule: Schedule) -> None:
     schedule.world.is_faulty = lambda vm: vm.snippets == BAD
     commit(schedule, BAD)

@@ -59,7 +59,7 @@ class Hooks:
         warning = f"hooks/post-{self.job.name}: {problem} See: thems-jobs explain hook-failed"
         return replace(
             outcome, exit=ExitCode.DEGRADED if outcome.exit is ExitCode.OK else outcome.exit,
-            warnings=(*outcome.warnings, warning), message=f"{outcome.message} Warning: {warning}",
+            warnings=(*outcome.warnings, warning), message=f"{outcome.message.rstrip('.')}. Warning: {warning}",
         )  # fmt: skip
 
     def _run(self, when: str, plan: Plan, result: Mapping[str, str]) -> str:

@@ -45,6 +45,7 @@ class StepResult:
     screenshots: tuple[ScreenshotPair, ...] = ()
     warnings: tuple[str, ...] = ()
     is_untried: bool = False  # `error` kept the step from starting, so it is shown as aborted, not as failed
+    period: tuple[float, float] | None = None  # its own start and end, if the steps of its batch took turns
 
 
 @dataclass(frozen=True)

@@ -39,17 +39,20 @@ def converge(
     if not (careful and read_custom(platform).select(platform, tier).names):
         return _converge_batch(platform, clients, facts, steps)
     usage, others = registry.compute_tier_usages(platform, facts)[tier], [s for s in steps if s not in careful]
+    began = clients.clock.now()
     results = _converge_batch(platform, clients, facts, others) if others else {}
+    results = {key: replace(done, period=(began, clients.clock.now())) for key, done in results.items()}
     # If none works, there is nothing to lose, and the new configuration may be the repair.
     works = any(not _find_problem(platform, clients, facts, step) for step in careful)
     for step in sorted(careful, key=lambda one: usage.get(one.target).holds_vip or usage.get(one.target).goes_last):
-        error = next((result.error for result in results.values() if result.error), None)
+        began, error = clients.clock.now(), next((result.error for result in results.values() if result.error), None)
         if error := error or mark_outdated(step).error:
-            results[step.key] = StepResult(error, is_untried=True)
+            done = StepResult(error, is_untried=True)
         elif works:
-            results[step.key] = _converge_and_test(platform, clients, facts, step)
+            done = _converge_and_test(platform, clients, facts, step)
         else:
-            results |= _converge_batch(platform, clients, facts, [step])
+            done = _converge_batch(platform, clients, facts, [step])[step.key]
+        results[step.key] = replace(done, period=(began, clients.clock.now()))
     return results
 
 

@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from statistics import fmean
 
 from thems_jobs.core.facts import Facts, Phase
+from thems_jobs.core.job import StepResult
 from thems_jobs.core.outcome import ExitCode, Outcome, build_machine_rows, count_rate_limited, count_served
 from thems_jobs.core.plan import Action, Plan, Refusal, Step
 from thems_jobs.core.planners.soak import Soak
@@ -152,7 +153,7 @@ def has_pending_changes(run: Run) -> bool:
 def mark_aborted(run: Run, steps: tuple[Step, ...]) -> None:
     """Record the steps as aborted."""
     for step in steps:
-        run.end(step, None, "aborted")
+        run.end(step, StepResult(), "aborted")
 
 
 def release_lease(run: Run, done: bool) -> None:

@@ -10,7 +10,7 @@ from typing import TypeVar
 from thems_jobs.clock import Clock, call_interruptibly
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.job import Job, StepResult
-from thems_jobs.core.outcome import ScreenshotPair, StepRun
+from thems_jobs.core.outcome import StepRun
 from thems_jobs.core.plan import Action, Plan, Step, estimate_step_s, get_timeout_reference
 from thems_jobs.core.record import Approval, Lease
 from thems_jobs.core.runs.retry import can_retry_step
@@ -105,16 +105,9 @@ class Run:
         self.runs[step.key] = run
         self.on_step(run)
 
-    def end(
-        self,
-        step: Step,
-        error: ThemsError | None,
-        outcome: str = "",
-        message: str = "",
-        screenshots: tuple[ScreenshotPair, ...] = (),
-    ) -> None:
+    def end(self, step: Step, done: StepResult, outcome: str = "") -> None:
         """Record the end of a step. An error is retried with backoff if that is safe, or else final for this run."""
-        run, now = self.runs.pop(step.key, None), self.clock.now()
+        run, now, error = self.runs.pop(step.key, None), self.clock.now(), done.error
         if error:
             attempts = self.attempts[step.key] = self.attempts.get(step.key, 0) + 1
             if can_retry_step(step.action, error) and attempts < ATTEMPTS:
@@ -129,9 +122,9 @@ class Run:
         if run:
             outcome = outcome or ("failed" if error else "ok")
             detail = str(error) if error else run.detail
-            self.ended.append(
-                replace(run, ended_at=now, outcome=outcome, detail=detail, message=message, screenshots=screenshots)
-            )
+            started_at, ended_at = done.period or (run.started_at, now)
+            run = replace(run, started_at=started_at, ended_at=ended_at, outcome=outcome, detail=detail)
+            self.ended.append(replace(run, message=done.message, screenshots=done.screenshots))
             self.on_step(self.ended[-1])
 
     def collect_finished(self) -> list[tuple[Step, StepResult]]:
@@ -140,7 +133,7 @@ class Run:
         for call in [call for call in self.calls if call.done()]:
             for step in self.calls.pop(call):
                 done = call.result().get(step.key) or StepResult()
-                self.end(step, done.error, "aborted" if done.is_untried else "", done.message, done.screenshots)
+                self.end(step, done, "aborted" if done.is_untried else "")
                 self.warnings += [warning for warning in done.warnings if warning not in self.warnings]
                 results.append((step, done))
         return results
@@ -165,7 +158,7 @@ class Run:
                     "It was left as it is; check it, then run the same command again.",
                     get_timeout_reference(step.action),
                 )  # fmt: skip
-                self.end(step, waited)
+                self.end(step, StepResult(waited))
 
     def end_waits(self, plan: Plan, outcome: str = "") -> None:
         """End the waits that are no longer in the plan."""
@@ -173,4 +166,4 @@ class Run:
         in_flight = {step.key for steps in self.calls.values() for step in steps}
         for key, run in list(self.runs.items()):
             if key not in remaining and key not in in_flight:
-                self.end(Step(run.action, run.target), None, outcome)
+                self.end(Step(run.action, run.target), StepResult(), outcome)
