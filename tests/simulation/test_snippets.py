@@ -36,21 +36,15 @@ def list_snippets(schedule: Schedule) -> list[dict[str, str]]:
     return [vm.snippets for vm in sorted(schedule.in_use("lb"), key=lambda vm: vm is schedule.world.current_holder())]
 
 
-def test_the_timeline_shows_one_vm_after_the_other(schedule: Schedule) -> None:
-    commit(schedule, {"haproxy/a.cfg": "http-response del-header A"})
-    outcome = schedule.run(provision_wish(schedule.platform))
-    assert outcome
-    first, second = sorted((step.started_at, step.ended_at or 0) for step in outcome.steps if step.action == "converge")
-    assert first[0] < first[1] <= second[0] < second[1]
-
-
 def test_a_snippet_that_fails_the_smoke_test_is_rolled_back_in_every_run(schedule: Schedule) -> None:
     schedule.world.is_faulty = lambda vm: vm.snippets == BAD
     commit(schedule, BAD)
     for _ in range(2):
         outcome = halted(schedule, provision_wish(schedule.platform), "converge-failed")
         assert "previous snippets again" in outcome.message
-        assert sorted(step.outcome for step in outcome.steps if step.action == "converge") == ["aborted", "failed"]
+        turns = {step.outcome: step for step in outcome.steps if step.action == "converge"}
+        assert sorted(turns) == ["aborted", "failed"]
+        assert turns["failed"].started_at < turns["aborted"].started_at == turns["failed"].ended_at
         assert list_snippets(schedule) == [GOOD, GOOD]
 
 
