@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
 PROGRAM = "/usr/local/sbin/thems-packages"
 SHOW_S = 5.0  # usually takes 0.1 s
+OFFER_S = 30.0  # waits for the disk, which template builds keep busy
 RECORD_S = 60.0  # queries APT for the origin of every package
 REFRESH_S = 180.0  # APT times out on an unresponsive repository within two minutes
 UPGRADE_S = 1800.0  # enough for a large database server; the upgrade continues on the VM after a timeout
@@ -60,7 +61,7 @@ class MachinePackages:
 
     def offer(self, name: str, address: str, newer: TemplatePackages) -> None:
         """Store a newer template's package list on a VM, for itself and its peers."""
-        self._run(name, address, "offer", SHOW_S, newer.text)
+        self._run(name, address, "offer", OFFER_S, newer.text)
 
     def offered(self, name: str, address: str) -> TemplatePackages:
         """Return the package list last offered to a VM. Raise Refused if there is none."""

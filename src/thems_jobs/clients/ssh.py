@@ -171,7 +171,7 @@ class Ssh:
         Raise Unreachable if the host does not respond, its host key differs, or `timeout_s` expires.
         Raise UsageError if the private key file is missing.
         """
-        result = self._execute(address, self._arguments(address, command), command[0], stdin, timeout_s)
+        result = self._execute(address, self._arguments(address, command), _name_program(command), stdin, timeout_s)
         self._responded_at[address] = time.monotonic()
         return result
 
@@ -183,7 +183,7 @@ class Ssh:
         """
         first = [word for option in UNVERIFIED for word in ("-o", option)]  # ssh uses an option's first value
         arguments = ["ssh", *first, *self.options, f"{self.user}@{address}", "--", shlex.join(command)]
-        return self._execute(address, arguments, command[0], "", timeout_s)
+        return self._execute(address, arguments, _name_program(command), "", timeout_s)
 
     def _execute(
         self, address: str, arguments: Sequence[str], program: str, stdin: str | IO[bytes], timeout_s: float
@@ -371,6 +371,14 @@ def _flush_arp_entry(address: str) -> None:
     """Flush an address from the ARP cache. Without root privileges this has no effect."""
     with suppress(OSError):
         subprocess.run(["ip", "neighbour", "flush", "to", address], capture_output=True, check=False)
+
+
+def _name_program(command: Sequence[str]) -> str:
+    """Return the file name of the program that a command runs, also through `sudo`."""
+    words = list(command)
+    while words[0] in ("sudo", "-n", "-u"):
+        del words[: 2 if words[0] == "-u" else 1]
+    return Path(words[0]).name
 
 
 def _last_line(text: str) -> str:

@@ -91,3 +91,9 @@ def test_a_successful_call_proves_the_host_key_until_another_is_trusted(picky: S
     picky.trust_host_keys({"192.0.2.4": "ssh-ed25519 BBBB"})
     picky.has_other_host_key("192.0.2.4")
     assert "-- true" in (tmp_path / "tried").read_text()
+
+
+@pytest.mark.parametrize("prefix", ["", "sudo", "sudo -n", "sudo -u shop"])
+def test_a_timeout_names_the_program_and_none_of_its_arguments(picky: Ssh, prefix: str) -> None:
+    with pytest.raises(Unreachable, match="no response to 'thems-packages' within 0 s"):
+        picky.run("192.0.2.4", [*prefix.split(), "/usr/local/sbin/thems-packages", "offer"], timeout_s=0)
