@@ -32,13 +32,14 @@ def fetch(shop: DatabaseShop, path: str) -> requests.Response:
         return browser.get(f"{browser.computer}{path}", timeout=60)
 
 
-def test_the_examples_are_rolled_out_under_traffic(shop: DatabaseShop) -> None:
+def test_the_examples_are_rolled_out_under_traffic_and_reach_a_new_vm(shop: DatabaseShop) -> None:
     write_custom(shop.layout.directory, EXAMPLES)
     with shopping(shop):
         run = shop.start(*PROVISION).wait(1800)
     assert run.code == 0, run
     assert "Tier web gets php/uploads.ini, apache/headers.conf, roles/all/company." in run.said
     assert "one at a time" in run.said
+    shop.run("provision", "--replace", shop.tier("web")[0].name, "--yes")  # from a template without them
     assert ask_all(shop, "sudo php-fpm8.4 -i | grep ^post_max_size", "web") == {"post_max_size => 128M => 128M"}
     assert ask_all(shop, "sudo mariadb -Ne 'SELECT @@long_query_time'", "db") == {"0.500000"}
     assert ask_all(shop, "cut -d' ' -f2- /etc/motd", *TIERS) == {"is operated by Example Hosting."}

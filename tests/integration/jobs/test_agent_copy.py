@@ -46,6 +46,14 @@ def test_a_job_runs_in_the_copy_that_another_job_has_fetched(tmp_path: Path) -> 
     assert (tmp_path / "thems-jobs" / "shop" / "platform" / "events.yaml").read_text() == "gala"
 
 
+def test_a_running_job_does_not_keep_the_next_one_waiting(tmp_path: Path) -> None:
+    commit(tmp_path / "routine" / "fetched-platform", {"events.yaml": "gala"})
+    (program := tmp_path / "bin" / "thems-jobs").parent.mkdir()
+    program.write_text(f"#!/bin/sh\nflock --nonblock {tmp_path}/thems-jobs/shop/lock echo free\n")
+    program.chmod(0o755)
+    assert launch(tmp_path, "routine", "platform -", PATH=f"{program.parent}:{os.environ['PATH']}").stdout == "free\n"
+
+
 def test_what_runs_have_written_stays_unless_git_changes_it_too(tmp_path: Path) -> None:
     checkout, copy = tmp_path / "routine" / "fetched-platform", tmp_path / "thems-jobs" / "shop" / "platform"
     commit(checkout, {"events.yaml": "[]", "site.lock.json": "first"})
