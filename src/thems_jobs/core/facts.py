@@ -336,6 +336,7 @@ class BackendList:
     rate_limited: Mapping[str, int] = field(default_factory=dict)  # since yesterday, by "login/ADDRESS" or "rush"
     # Pages of anonymous visitors in the last ten minutes, by "cacheable" and "uncacheable".
     page_views: Mapping[str, int] = field(default_factory=dict)
+    worker: int = 0  # HAProxy's PID, if known. A reload changes it, and resets `counters`
 
 
 EXPIRY_UNKNOWN = -1.0

@@ -158,9 +158,9 @@ def count_rate_limited(after: Facts) -> Counter[str]:
 
 
 def count_served(before: Facts, after: Facts) -> Counters | None:
-    """Return the requests served between two observations, or None if a load balancer was replaced or restarted."""
+    """Return the requests served between two observations, or None if a load balancer was replaced or reloaded."""
     first, last = before.get(BalancerFacts).reachable, after.get(BalancerFacts).reachable
-    if not first or first.keys() != last.keys():
+    if not first or first.keys() != last.keys() or any(first[name].worker != last[name].worker for name in first):
         return None
     requests = [last[name].counters.requests - first[name].counters.requests for name in first]
     failed = [last[name].counters.failed - first[name].counters.failed for name in first]

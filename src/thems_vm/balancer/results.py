@@ -35,6 +35,7 @@ class BalancerStatus:
     holds: tuple[str, ...]  # VIPs
     haproxy: str
     keepalived: str = ""
+    worker: int = 0  # the current one's PID; its counters began at zero
     old_workers_connections: int = 0
     pending: tuple[str, ...] = ()  # where HAProxy differs from the list
     order: tuple[str, ...] = ()  # mode tcp: for failover

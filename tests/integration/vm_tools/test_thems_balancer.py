@@ -8,11 +8,17 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import requests
 
 from tests.support.balancer_lab import BalancerLab, WebMachine, as_list
 from tests.support.http_load import visitors
+from tests.support.sample_platforms import make_platform, sound_facts
 from tests.support.sampling import sample
 from tests.support.waiting import eventually
+from thems_jobs.clients.haproxy import parse_backend_list
+from thems_jobs.core.facts import Counters, Facts
+from thems_jobs.core.outcome import count_served
+from thems_jobs.core.roles.balancer import BalancerFacts
 
 pytestmark = pytest.mark.skipif(not shutil.which("haproxy"), reason="needs the Debian package haproxy")
 
@@ -252,6 +258,23 @@ def test_killed_at_any_moment_the_same_apply_finishes(balancer: BalancerLab, web
             assert {name: (s["address"], s["weight"]) for name, s in done["servers"].items()} == wanted
             assert done["pending"] == []
     assert visits.failures == []
+
+
+def test_counters_are_not_compared_across_a_reload(balancer: BalancerLab, web: dict[str, WebMachine]) -> None:
+    """A reload resets them. Once they have passed their old values, the difference would hide failed requests."""
+
+    def observe_after(count: int) -> Facts:
+        for _ in range(count):
+            requests.get(f"http://127.0.0.1:{balancer.port}/", timeout=30).raise_for_status()
+        seen, _ = parse_backend_list("lb", balancer.run("show").stdout)
+        return sound_facts(make_platform()).updated(BalancerFacts({"lb": seen}))
+
+    balancer.put_up(table(web, web_1=100))
+    before, worker = observe_after(1), balancer.show()["worker"]
+    assert count_served(before, observe_after(2)) == Counters(2, 0)
+    balancer.reload()
+    eventually(lambda: balancer.show()["worker"] != worker, "no new worker", within_s=30)
+    assert count_served(before, observe_after(5)) is None
 
 
 def test_reloads_in_the_middle_of_applies_are_followed(balancer: BalancerLab, web: dict[str, WebMachine]) -> None:

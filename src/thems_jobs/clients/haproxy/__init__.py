@@ -187,6 +187,7 @@ def parse_backend_list(name: str, text: str) -> tuple[BackendList, Table]:
             counters=Counters(requests=front["requests"], failed=front["5xx"] + front["cut"]),
             rate_limited=view.turned_away,
             page_views=view.page_views,
+            worker=view.worker,
         )
     if view.haproxy != "running":
         raise StepFailed(name, "haproxy is not running there.", "Check its journal: journalctl -u haproxy.")

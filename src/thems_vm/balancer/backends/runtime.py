@@ -71,7 +71,7 @@ def read_worker(settings: Settings, pid: int) -> Worker:
     servers, front, back = {}, {}, {}
     for row in csv.DictReader(io.StringIO(response.removeprefix("# "))):
         if row.get("pxname") == settings.frontend and row["svname"] == "FRONTEND":
-            front = row
+            front = row | {"worker": str(pid)}
         elif row.get("pxname") == settings.backend and row["svname"] == "BACKEND":
             back = row
         elif row.get("pxname") == settings.backend:

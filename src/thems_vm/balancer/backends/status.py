@@ -49,6 +49,7 @@ def show(settings: Settings) -> BalancerStatus:
         servers={name: _describe_server(name, wanted, current, workers) for name in sorted(names)},
         list={name: ListedServer(*server) for name, server in wanted.items()},
         frontend=_describe_frontend(front, back, workers),
+        worker=_get_int(front, "worker"),
         old_workers_connections=sum(_get_int(front, "scur") for _, front, _ in workers[1:]),
         generation=generation,
         pending=tuple(_find_drift(wanted, current) if workers else ()),
