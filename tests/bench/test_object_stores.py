@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.bench.bench_lab import Tell
+from tests.bench.bench_lab import NOISE, Tell
 from tests.lab.real_lab import a_lab
 from tests.lab.shop import Shop, Vm
 from tests.lab.store_shop import Objects, in_use, platform_with_minio, platform_with_store, store_is_whole
@@ -77,4 +77,4 @@ def test_a_planned_restart_hardly_stalls_writes(flavour: str, tmp_path: Path, te
             stalls = measure_stalls_s(shop, objects, flavour)
         objects.expect_all()
     tell(f"{flavour}: longest write stall: " + ", ".join(f"{name} {s:.1f} s" for name, s in stalls.items()))
-    assert stalls["restarted"] <= 1.05 * PLANNED_STALL_S
+    assert stalls["restarted"] <= NOISE * PLANNED_STALL_S
