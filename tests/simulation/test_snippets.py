@@ -42,9 +42,9 @@ def test_a_snippet_that_fails_the_smoke_test_is_rolled_back_in_every_run(schedul
     for _ in range(2):
         outcome = halted(schedule, provision_wish(schedule.platform), "converge-failed")
         assert "previous snippets again" in outcome.message
-        turns = {step.outcome: step for step in outcome.steps if step.action == "converge"}
-        assert sorted(turns) == ["aborted", "failed"]
-        assert turns["failed"].started_at < turns["aborted"].started_at == turns["failed"].ended_at
+        aborted, failed = sorted((step for step in outcome.steps if step.action == "converge"), key=lambda s: s.outcome)
+        assert (aborted.outcome, failed.outcome) == ("aborted", "failed")
+        assert failed.started_at < aborted.started_at == failed.ended_at
         assert list_snippets(schedule) == [GOOD, GOOD]
 
 
