@@ -159,3 +159,22 @@ def test_missing_serving_vms_take_priority_over_the_pool() -> None:
     assert not plan.steps
     assert "thems-jobs provision web" in plan.notes[0]
     assert replace(facts, record=Record()) == facts
+
+
+@pytest.mark.parametrize(("spare_vmids", "refused"), [(0, ["vmid-range-exhausted"]), (1, [])])
+def test_a_refill_counts_on_the_vmids_of_outdated_standby_vms(spare_vmids: int, refused: list[str]) -> None:
+    facts = with_ready(2, OLD)
+    facts = replace(facts, taken_vmids=facts.taken_vmids | set(range(1100, 1200 - spare_vmids)))
+    plan = plan_warm_pool(PLATFORM, facts)
+    assert [refusal.reference for refusal in plan.refusals] == refused
+    (reservation,) = (step for step in plan.steps if step.action is Action.RESERVE_VMID)
+    assert reservation.after == {"await-destroy shop-web-3", "await-destroy shop-web-4"}
+
+
+@pytest.mark.parametrize(("spare_vmids", "refused"), [(0, []), (3, ["storage-full"])])
+def test_a_refill_counts_on_the_disk_space_only_of_vms_that_go_first(spare_vmids: int, refused: list[str]) -> None:
+    """With spare VMIDs, the clones do not wait until the outdated VMs are destroyed."""
+    facts = with_ready(3, OLD)
+    storages = tuple(replace(storage, free_mib=1024) for storage in facts.storages)
+    facts = replace(facts, storages=storages, taken_vmids=facts.taken_vmids | set(range(1100, 1200 - spare_vmids)))
+    assert [refusal.reference for refusal in plan_warm_pool(PLATFORM, facts).refusals] == refused

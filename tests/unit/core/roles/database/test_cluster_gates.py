@@ -1,6 +1,7 @@
 """Which problems of the Galera cluster a plan's own steps excuse, and which they do not."""
 
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
@@ -93,3 +94,15 @@ def test_a_joining_nodes_data_is_compared_only_with_the_primary_component() -> N
 
 def test_upgrading_a_proxy_is_not_a_members_outage() -> None:
     assert not list_references(ONE_DOWN, "join shop-db-3", "upgrade shop-proxy-2")
+
+
+@pytest.mark.parametrize("missing", [{"uuid": None}, {"seqno": None}])
+@pytest.mark.parametrize(("silent", "refused"), [(1, {"recovery-newer-data"}), (2, set())])
+def test_a_joining_node_is_compared_with_the_members_that_report_a_position(
+    missing: dict[str, Any], silent: int, refused: set[str]
+) -> None:
+    cluster = cluster_in(ONE_DOWN)
+    for name in ("shop-db-1", "shop-db-2")[:silent]:
+        cluster = with_member(cluster, name, **missing)
+    facts = seeing(ONE_DOWN, cluster=cluster, member_states={"shop-db-3": stopped(10**9)})
+    assert {one for one in list_references(facts, "join shop-db-3") if one.startswith("recovery-")} == refused
