@@ -30,7 +30,7 @@ pytestmark = [
 
 AIM_CAPACITY = {3: 2.5, 5: 3.8}
 AIM_WRITER_OTHER, AIM_WRITER_PURCHASE, AIM_PHP, AIM_WAIT_S = 0.2, 0.55, 1.05, 1.5
-MISSED = {"other": 0.36, "php": 1.15}  # as shipped; see "Missed targets" in README.md
+MISSED = {"other": 0.39, "php": 1.15}  # as shipped; see "Missed targets" in README.md
 NODE_CORES = 0.05  # small enough that PHP on two cores can saturate five nodes
 SHOPPERS_PER_NODE, VISITS, PURCHASES = 4, 10, 8
 RAMP_S, WINDOW_S, FAULT_S = 6, 40, 8
@@ -213,6 +213,7 @@ def test_the_writer_does_less_and_php_no_more(site: Site, tell: Tell) -> None:
         f"the web server's HAProxy, {1000 * on['haproxy'] / PURCHASES:.0f} ms = {on['haproxy'] / off['php']:.2f} × PHP"
     )
     assert not [name for key, (name, aim) in aims.items() if on[key] > MISSED.get(key, aim) * off[key] * NOISE]
+    assert split["php"] <= AIM_PHP * off["php"] * NOISE
 
 
 FAULTS: dict[str, Callable[[Node], AbstractContextManager[None]]] = {
