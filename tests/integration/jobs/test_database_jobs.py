@@ -100,6 +100,7 @@ def test_a_damaged_backup_is_refused_while_all_members_still_run(world: Running,
     world.expect_tables(PAIR, THREE)
 
 
+@pytest.mark.load_sensitive(reason="on an overloaded host, the fake members miss the timeout of the TLS handshake")
 def test_each_node_may_be_rebooted_if_it_has_one_member(world: Running) -> None:
     """This platform has only one web server and one load balancer, so those tiers may object."""
     for node in ("pve1", "pve2", "pve3"):
