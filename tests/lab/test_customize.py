@@ -61,7 +61,11 @@ def test_a_bad_snippet_changes_nothing(shop: DatabaseShop) -> None:
 
 def test_a_snippet_that_drops_cookies_is_rolled_back(shop: DatabaseShop) -> None:
     write_custom(shop.layout.directory, {"apache/a.conf": "Header always unset Set-Cookie"})
-    message = shop.run("provision", "web", "--yes", exit_code=6).report["message"]
+    run = shop.start("provision", "web", "--yes").until_said("is drained", 900)
+    assert all("Set-Cookie" in fetch(shop, "/wp-login.php").headers for _ in range(6)), "it still has traffic"
+    assert run.wait(900).code == 6
+    assert "has its traffic back" in run.said
+    message = run.report["message"]
     assert "lose their cookies" in message
     assert "previous snippets again" in message
 

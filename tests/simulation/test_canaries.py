@@ -32,11 +32,12 @@ def _in_platform_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.chdir(tmp_path)
 
 
-def open_shop() -> Schedule:
+def open_shop(web_servers: int = 1) -> Schedule:
     """Return a platform with a deployed shop, and a newer template that needs a canary."""
     platform = replace(with_databases(make_platform(random.Random(2)), random.Random(2)), shop=SHOP)
-    schedule = Schedule(platform, random.Random(0))
-    schedule.furnish(platform.tiers["web"].baseline, 2, databases=3)
+    web = replace(platform.tiers["web"], minimum=web_servers, baseline=web_servers)
+    schedule = Schedule(replace(platform, tiers={**platform.tiers, "web": web}), random.Random(0))
+    schedule.furnish(web_servers, 2, databases=3)
     schedule.with_newer_template(Promotion.PENDING)
     schedule.world.vms[1000].description = write(Record(delivered=ReleaseState(RELEASE)), "shop")
     for vm in schedule.ours():

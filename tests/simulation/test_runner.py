@@ -102,6 +102,24 @@ def test_a_vm_has_one_step_at_a_time_even_if_the_first_effect_is_observed_early(
     assert ran[Action.CONVERGE].started_at >= (ran[Action.UNDRAIN].ended_at or 0)
 
 
+@pytest.mark.parametrize("seed", range(9))
+def test_a_vm_that_its_configuration_has_drained_is_not_undrained_meanwhile(seed: int) -> None:
+    done = set[Action]()
+    restore, configure = (Step(action, "shop-web-1") for action in (Action.UNDRAIN, Action.CONVERGE))
+    boot = Step(Action.AWAIT_BOOT, "shop-web-2", wait=Wait("it boots", 0.1, 100))  # keeps the runner polling
+
+    def plan(_facts: Facts) -> Plan:
+        steps = (restore, replace(configure, after=frozenset({restore.key}))) if done else (configure,)
+        return Plan(() if Action.UNDRAIN in done else (*steps, boot), changes=(Change("repair", "shop-web-1", "", ""),))
+
+    def perform(steps: Sequence[Step]) -> Mapping[str, StepResult]:
+        done.update(step.action for step in steps)
+        return {step.key: StepResult() for step in steps}
+
+    ran = {step.action: step for step in run_job(plan, perform, seed).steps}
+    assert ran[Action.UNDRAIN].started_at >= (ran[Action.CONVERGE].ended_at or 0)
+
+
 def test_a_retry_is_not_awaited_once_a_failed_step_blocks_it() -> None:
     """The step failed transiently. Before its retry, a load balancer died and could not be repaired."""
     changes = (Change("create", "shop-web-3", "", ""), Change("repair", "shop-lb-1", "", ""))

@@ -18,16 +18,16 @@ def schedule(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Schedule:
     """A shop whose load balancers have GOOD."""
     (tmp_path / "ca.pem").write_text("the database's CA")
     monkeypatch.chdir(tmp_path)
-    schedule = open_shop()
+    schedule = open_shop(web_servers=2)
     commit(schedule, GOOD)
     done(schedule, provision_wish(schedule.platform))
     assert list_snippets(schedule) == [GOOD, GOOD]
     return schedule
 
 
-def commit(schedule: Schedule, snippets: dict[str, str]) -> None:
+def commit(schedule: Schedule, snippets: dict[str, str], tier: str = "lb") -> None:
     write_custom(Path(), snippets)
-    for vm in schedule.in_use("lb"):
+    for vm in schedule.in_use(tier):
         schedule.restamp(vm, converged="an earlier configuration")
 
 
@@ -68,3 +68,26 @@ def test_a_tier_that_fails_everywhere_gets_the_new_snippets(schedule: Schedule) 
     commit(schedule, repair := {"haproxy/a.cfg": "http-response del-header A"})
     done(schedule, provision_wish(schedule.platform))
     assert list_snippets(schedule) == [repair, repair]
+
+
+def test_a_faulty_web_server_has_no_traffic_until_it_is_rolled_back(schedule: Schedule) -> None:
+    bad, weights = {"apache/a.conf": "Header always unset Set-Cookie"}, list[set[int]]()
+
+    def is_faulty(vm: Vm) -> bool:
+        if vm.snippets == bad:
+            schedule.monitor.least = 1  # the faulty one does not count
+            weights.append({balancer.table[vm.name][1] for balancer in schedule.in_use("lb")})
+        return vm.snippets == bad
+
+    schedule.world.is_faulty = is_faulty
+    commit(schedule, bad, "web")
+    assert "previous snippets again" in halted(schedule, provision_wish(schedule.platform), "converge-failed").message
+    assert set().union(*weights[1:]) == {0}
+    assert schedule.monitor.serving() == 2
+
+
+def test_no_web_server_is_drained_while_its_peers_fail_too(schedule: Schedule) -> None:
+    """As when the database fails. The simulation itself asserts the tier's minimum."""
+    schedule.world.is_faulty = lambda vm: vm.converged == "web" and any(one.snippets for one in schedule.in_use("web"))
+    commit(schedule, {"php/a.ini": "memory_limit = 512M"}, "web")
+    halted(schedule, provision_wish(schedule.platform), "converge-failed")

@@ -1,6 +1,8 @@
 """The step `converge`: the configuration of VMs with Ansible."""
 
-from collections.abc import Callable, Mapping, Sequence
+import logging
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 
@@ -8,11 +10,12 @@ from thems_jobs.clients import snippets
 from thems_jobs.clients.ansible import translate_error
 from thems_jobs.config.custom_folder import read_custom
 from thems_jobs.core.config_digest import get_roles_digest
-from thems_jobs.core.facts import Facts
+from thems_jobs.core.facts import Facts, Machine
 from thems_jobs.core.job import StepResult
 from thems_jobs.core.machines.capacity import is_serving
 from thems_jobs.core.plan import Step
 from thems_jobs.core.roles import registry
+from thems_jobs.core.rules import FULL_WEIGHT
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import StepFailed, ThemsError
 from thems_jobs.ops import canary
@@ -20,6 +23,8 @@ from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables, mark
 from thems_jobs.ops.binaries import converge_with_binaries
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.roles.registry import get_effects
+
+log = logging.getLogger(__name__)
 
 
 def converge(
@@ -62,6 +67,38 @@ def _find_problem(platform: Platform, clients: Clients, facts: Facts, step: Step
     return error.detail if error else ""
 
 
+@contextmanager
+def _drain_if_faulty(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Iterator[None]:
+    """Drain a web server for the block if it fails a smoke test that a peer passes.
+
+    Draining it before the change would take a tier below its minimum. If the undrain fails, the next plan has it.
+    """
+    machine = facts.machines[step.target]
+    effects = get_effects(platform, machine.tier)
+
+    def passes(one: Machine) -> bool:
+        try:
+            effects.smoke_test(platform, clients, facts, one)
+        except ThemsError:
+            return False
+        return True
+
+    def set_weight(weight: int, result: str) -> None:
+        try:
+            effects.set_weight(platform, clients, facts, [step], weight)
+            log.warning("%s %s.", machine.name, result)
+        except ThemsError as error:
+            log.warning("The weight of %s could not be set to %d: %s", machine.name, weight, error)
+
+    peers = [one for one in facts.list_machines(machine.tier) if is_serving(one) and one.name != machine.name]
+    is_faulty = machine.tier == platform.balancing.web_tier and not passes(machine) and any(map(passes, peers))
+    if is_faulty:
+        set_weight(0, "fails its smoke test, and is drained")
+    yield
+    if is_faulty:
+        set_weight(FULL_WEIGHT, "has its traffic back")
+
+
 def _converge_and_test(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
     """Configure a serving VM. If it fails its smoke test afterwards, roll its snippets back."""
     machine = facts.machines[step.target]
@@ -72,10 +109,11 @@ def _converge_and_test(platform: Platform, clients: Clients, facts: Facts, step:
     done = _converge_batch(platform, clients, facts, [step])[step.key]
     if done.error:
         return done
-    if not (problem := _find_problem(platform, clients, facts, step)):
-        return replace(done, message="configured alone; its smoke test passed")
     rollback = {"thems_snippets": mark_unsafe(previous), "thems_roles_digest": digest, "thems_custom_roles": []}
-    failure = _converge_batch(platform, clients, facts, [step], rollback)[step.key].error
+    with _drain_if_faulty(platform, clients, facts, step):
+        if not (problem := _find_problem(platform, clients, facts, step)):
+            return replace(done, message="configured alone; its smoke test passed")
+        failure = _converge_batch(platform, clients, facts, [step], rollback)[step.key].error
     remedy = "The tier's next VMs were not changed. Correct custom/, then run: thems-jobs provision"
     if failure or _find_problem(platform, clients, facts, step):
         state = f"The rollback failed: {failure.detail}" if failure else "It fails with its previous snippets too."

@@ -243,6 +243,8 @@ def _ready(state: Run, plan: Plan) -> list[Step]:
     for step in find_ready_steps(plan, frozenset(running)):
         if not step.wait and step.target in ending:
             continue
+        if step.action is Action.UNDRAIN and Step(Action.CONVERGE, step.target).key in running:
+            continue  # converge has drained it for a rollback
         if not step.wait and state.successes[step.key, step.note] >= ATTEMPTS:
             state.failed.setdefault(step.key, _no_effect_error(step))
         if step.key in state.failed or state.not_before.get(step.key, 0) > now:

@@ -318,7 +318,8 @@ def set_weight(platform: Platform, clients: Clients, facts: Facts, steps: Sequen
         for step, machine in zip(steps, known, strict=True)
     }
     hosts = {name: facts.machines[name].address for name in balancers}
-    clients.balancers.set_backends(hosts, wanted, least_serving=tier.minimum if weight == 0 else 0, generations=seen)
+    least = 1 if steps[0].action is Action.CONVERGE else tier.minimum  # converge drains only a VM that does not work
+    clients.balancers.set_backends(hosts, wanted, least_serving=least if weight == 0 else 0, generations=seen)
     return ""
 
 
