@@ -78,7 +78,6 @@ timeouts:
   api_s: 15
   clone_s: 240
   boot_s: 120
-  converge_s: 300
   health_check_s: 30
   drain_s: 90
   stop_s: 60

@@ -64,7 +64,6 @@ def with_archive(shop: DatabaseShop) -> Iterator[ArchivingShop]:
     subprocess.run(["age-keygen", "--output", key], check=True, capture_output=True)
     document = yaml.safe_load(path.read_text())
     document["database"]["cluster"]["backup"] = {"bucket": "backups", "encryption_key_file": str(key)}
-    document["timeouts"]["converge_s"] = 900  # a busy host configures ten VMs at once
     path.write_text(yaml.safe_dump(document))
     archiving = ArchivingShop(shop, path)
     try:

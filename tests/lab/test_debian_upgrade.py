@@ -22,7 +22,7 @@ def old_shop(lab_of_two_releases: Lab, tmp_path: Path) -> Iterator[DatabaseShop]
     """A platform whose web and database tiers run the previous release; its platform file names the current one."""
     layout = lab_of_two_releases.layout
     shop = DatabaseShop(layout, lab_of_two_releases.client, tmp_path)
-    today = layout.platform.read_text().replace("converge_s: 300", "converge_s: 1200")
+    today = layout.platform.read_text().replace("timeouts:", "timeouts:\n  converge_s: 1200")
     layout.platform.write_text(today)
     build_templates(shop, "proxy", "balancer")
     layout.platform.write_text(today.replace(NOW, BEFORE))

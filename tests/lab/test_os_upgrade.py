@@ -79,7 +79,7 @@ def upgraded(shop: Shop) -> tuple[Run, dict[str, int]]:
     """Upgrade the web tier under traffic; return the run and the traffic statistics."""
     visitors = Visitors.enter(shop, count=24, slow=1)
     try:
-        platform = shop.platform_with(soak_s=900, boot_s=60, converge_s=900)
+        platform = shop.platform_with(soak_s=900, boot_s=60)
         run = shop.start("os-upgrade", "web", "--yes", platform=platform).wait(PATIENCE_S)
     finally:
         saw = visitors.leave()
@@ -93,7 +93,7 @@ def test_all_web_servers_follow_a_good_canary_and_no_request_fails(shop: Shop, a
     before = builds(shop)
     archive.publish(Package(NAME, f"{next(VERSIONS)}", settings={SETTINGS: "colour = blue\n"}))
     shop.run("os-upgrade", "web", "--dry-run", "--detailed-exitcode", exit_code=3)
-    impatient = shop.platform_with(soak_s=20, converge_s=900)
+    impatient = shop.platform_with(soak_s=20)
     empty = shop.start("os-upgrade", "web", "--yes", platform=impatient).wait(PATIENCE_S)
     assert empty.code == 6, empty
     assert " of 1,000 responses" in empty.report["message"]

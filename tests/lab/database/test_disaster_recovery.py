@@ -61,7 +61,6 @@ def platform_with_copy(shop: DatabaseShop, endpoint: str, key: Path) -> Path:
     sealed = shop.folder / "backup-key"
     subprocess.run(["age-keygen", "--output", sealed], check=True, capture_output=True)
     document["database"]["cluster"]["backup"] = {"bucket": "backups", "encryption_key_file": str(sealed)}
-    document["timeouts"]["converge_s"] = 900  # a busy host configures ten VMs at once
     path.write_text(yaml.safe_dump(document))
     return path
 
