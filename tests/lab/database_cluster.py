@@ -22,7 +22,7 @@ from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables, compute_tier_digest
 
 NIL_UUID = "00000000-0000-0000-0000-000000000000"
-JOIN_S = 60
+JOIN_S = 240  # an SST on a busy host
 
 
 @dataclass

@@ -386,7 +386,7 @@ def test_a_vm_with_another_host_key_is_rejected(roles: Roles, tmp_path: Path) ->
     with pytest.raises(Unreachable, match="has not been read"):
         ssh.run(first.address, ["true"])
     ssh.trust_host_keys({first.address: roles.keys[second.name]})
-    with pytest.raises(Unreachable, match="verification failed"):
+    with pytest.raises(Unreachable, match="host key has changed"):
         ssh.run(first.address, ["true"])
     ssh.trust_host_keys({first.address: roles.keys[first.name]})
     assert ssh.run(first.address, ["cat"], stdin="a 'b' $c\n").output == "a 'b' $c\n"
