@@ -18,11 +18,12 @@ from tests.support.waiting import eventually
 from thems_jobs.clients.ansible import Ansible
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.config.platform_file import read_platform
+from thems_jobs.core.machines.identity import get_address
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables, compute_tier_digest
 
 NIL_UUID = "00000000-0000-0000-0000-000000000000"
-JOIN_S = 240  # an SST on a busy host
+JOIN_S = 60
 
 
 @dataclass
@@ -52,11 +53,14 @@ class DatabaseCluster:
         return cluster
 
     def new(self, tier: str, names: Sequence[str]) -> list[Machine]:
-        """Clone and boot VMs from a tier's template."""
+        """Clone and boot VMs from a tier's template. They get the tier's addresses, which the firewall allows."""
         wanted = self.platform.tiers[tier].template.name
         vms = Shop(self.lab.layout, self.lab.client, self.logs).vms()
         template = next(vm for vm in vms if vm.template and vm.name == wanted)
-        machines = [self.lab.clone(template.vmid, name, node=template.node) for name in names]
+        machines = [
+            self.lab.clone(template.vmid, name, node=template.node, address=get_address(self.platform, name))
+            for name in names
+        ]
         with ThreadPoolExecutor(4) as pool:
             list(pool.map(Machine.boot, machines))
         self.keys |= {machine.name: " ".join(machine.read(HOST_KEY_PATH).split()[:2]) for machine in machines}

@@ -109,17 +109,17 @@ class Lab:
     client: RootClient
     numbers: Iterator[int] = field(default_factory=lambda: itertools.count(1))
 
-    def clone(self, source: int, name: str, *, full: bool = False, node: str = "pve1") -> Machine:
-        """Clone a VM of a node under a new id with a new address, on pve1."""
+    def clone(self, source: int, name: str, *, full: bool = False, node: str = "pve1", address: str = "") -> Machine:
+        """Clone a VM of a node under a new id, on pve1. By default, it gets a new address outside all tiers."""
         number = next(self.numbers)
-        machine = Machine(self, 5000 + number, name, f"10.77.9.{number}")
+        machine = Machine(self, 5000 + number, name, address or f"10.77.9.{number}")
         upid = self.client.call(
             "POST", f"/nodes/{node}/qemu/{source}/clone", newid=machine.vmid, name=name, full=int(full), target="pve1"
         )
         self.client.await_task(upid)
         key = quote(self.layout.ssh_key.with_suffix(".pub").read_text().strip(), safe="")
-        address = f"ip={machine.address}/16,gw=10.77.0.1"
-        self.client.call("PUT", f"{machine.path}/config", ipconfig0=address, ciuser="thems", sshkeys=key)
+        ipconfig = f"ip={machine.address}/16,gw=10.77.0.1"
+        self.client.call("PUT", f"{machine.path}/config", ipconfig0=ipconfig, ciuser="thems", sshkeys=key)
         return machine
 
     def remove(self, machine: Machine) -> None:
