@@ -11,7 +11,7 @@ from typing import Any
 import pymysql
 import pytest
 
-from tests.lab.database_cluster import NIL_UUID, DatabaseCluster
+from tests.lab.database_cluster import JOIN_S, NIL_UUID, DatabaseCluster
 from tests.lab.real_lab import Lab, Machine
 from tests.lab.shop import Shop
 from tests.support.waiting import eventually
@@ -191,7 +191,8 @@ def test_a_killed_writer_is_replaced_without_losing_an_order(cluster: DatabaseCl
         orders.wait_for_more()
         for machine in others:
             orders.expect_all_at(machine)
-        cluster.expect_writer(first)  # it is back, synced, and the first in order
+        eventually(lambda: cluster.synced(first), "it does not rejoin", NOTICED_S + JOIN_S)
+        cluster.expect_writer(first)  # it is the first in order
     print(f"writer killed: {orders.longest_gap_s:.2f} s without an acknowledged order")
     for machine in cluster.members:
         orders.expect_all_at(machine)
@@ -320,7 +321,8 @@ def test_a_backup_of_a_reader_is_restored_into_an_empty_vm(made: DatabaseCluster
         assert restore(cluster, third, saved, code=9)["error"] == "the database is running"
         cluster.converge("db", [empty])
         restored = restore(cluster, empty, saved)
-        assert (restored["uuid"], restored["seqno"]) == (saved.uuid, saved.seqno)
+        assert restored["uuid"] not in (NIL_UUID, saved.uuid), "a restore starts a new history"
+        assert restored["seqno"] == saved.seqno
         begin_alone(cluster, empty, restored)
         with cluster.connect(empty.address) as connection, connection.cursor() as cursor:
             cursor.execute("SELECT session, number FROM orders WHERE run = %s", (orders.run,))
@@ -334,7 +336,8 @@ def test_a_backup_of_a_reader_is_restored_into_an_empty_vm(made: DatabaseCluster
         stopped = copy_of(cluster, empty, tmp_path, stopped=True)
         cluster.does(empty, "find /var/lib/mysql -mindepth 1 -delete")
         restored = restore(cluster, empty, stopped)
-        assert (restored["uuid"], restored["seqno"]) == (stopped.uuid, stopped.seqno)
+        assert restored["uuid"] not in (NIL_UUID, stopped.uuid)
+        assert restored["seqno"] == stopped.seqno
         begin_alone(cluster, empty, restored)
         with cluster.connect(empty.address) as connection, connection.cursor() as cursor:
             cursor.execute("SELECT session, number FROM orders ORDER BY run, session, number")
