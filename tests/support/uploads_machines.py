@@ -7,9 +7,11 @@ import socketserver
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterator
+import time
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from itertools import cycle
 from pathlib import Path
 from typing import Any
 
@@ -87,17 +89,21 @@ def machine_with_uploads(
 
 
 @contextmanager
-def way_to(endpoint: str, goes_on: Callable[[int, bytes, socket.socket], bool]) -> Iterator[str]:
+def way_to(
+    endpoint: str, goes_on: Callable[[int, bytes, socket.socket], bool], delays_s: Sequence[float] = (0,)
+) -> Iterator[str]:
     """Run a TCP proxy in front of the store, and yield its endpoint.
 
     `goes_on` gets the bytes received so far (a count), the latest chunk, and the client socket. If it returns False,
-    the connection is closed.
+    the connection is closed. The store's responses are delayed by `delays_s`, in turn.
     """
     host, _, port = endpoint.partition(":")
+    delays = cycle(delays_s)
 
     def give_back(store: socket.socket, client: socket.socket) -> None:
         with suppress(OSError):
             while data := store.recv(65536):
+                time.sleep(next(delays))
                 client.sendall(data)
 
     class Passing(socketserver.BaseRequestHandler):

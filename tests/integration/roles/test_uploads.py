@@ -150,20 +150,45 @@ def test_a_large_file_arrives_intact(machines: tuple[Machine, Machine], tmp_path
     assert checksums[0] == checksums[1]
 
 
-def test_plugins_that_lock_a_file_lose_nothing(machines: tuple[Machine, Machine]) -> None:
+def test_plugins_that_lock_a_file_lose_nothing(endpoint: str, tmp_path: Path) -> None:
+    """Responses overtake each other while processes open the file. It grows, so a stale size loses data too."""
     count = """
-        $file = fopen(UPLOADS . '/count.txt', 'c+');
-        flock($file, LOCK_EX);
-        $number = (int) fgets($file);
-        usleep(50000);
-        ftruncate($file, 0);
-        rewind($file);
-        fwrite($file, $number + 1);
-        return fclose($file);
+        for ($round = 0; $round < 25; $round++) {
+            $file = fopen(UPLOADS . '/count.txt', 'c+');
+            flock($file, LOCK_EX);
+            $marks = stream_get_contents($file);
+            ftruncate($file, 0);
+            rewind($file);
+            fwrite($file, "$marks|");
+            fclose($file);
+        }
+        return true;
     """
-    with ThreadPoolExecutor(4) as pool:
-        assert all(pool.map(machines[0].php, [count] * 4))
-    assert machines[1].php("return file_get_contents(UPLOADS . '/count.txt');") == "4"
+    with (
+        way_to(endpoint, lambda *_: True, delays_s=(0, 0, 0, 0, 0, 0, 0.08)) as slow,
+        machine_with_uploads(tmp_path, f"http://{slow}") as machine,
+        ThreadPoolExecutor(4) as pool,
+    ):
+        assert all(pool.map(machine.php, [count] * 4))
+    assert login(endpoint, "thems").stat_object("uploads", "count.txt").size == 100
+
+
+def test_closing_a_deleted_file_does_not_drop_its_successor(machines: tuple[Machine, Machine]) -> None:
+    one, other = machines
+    code = f"""
+        file_put_contents(UPLOADS . '/run.log', 'old');
+        $old = fopen(UPLOADS . '/run.log', 'r');
+        unlink('{other.folder}/run.log');
+        sleep(1);
+        $new = fopen(UPLOADS . '/run.log', 'w');
+        fclose($old);
+        sleep(11);  // closed files leave the cache at the next open
+        file_put_contents(UPLOADS . '/other.log', 'x');
+        file_get_contents(UPLOADS . '/other.log');
+        return [fwrite($new, 'new'), fclose($new)];
+    """
+    assert one.php(code) == [3, True]
+    assert other.php("return file_get_contents(UPLOADS . '/run.log');") == "new"
 
 
 def test_only_files_that_pages_need_go_to_the_public_bucket(machines: tuple[Machine, Machine], endpoint: str) -> None:

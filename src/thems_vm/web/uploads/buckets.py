@@ -53,11 +53,15 @@ class Entry:
     folder: bool = False
 
 
+def open_temporary_file() -> IO[bytes]:
+    return tempfile.TemporaryFile(buffering=0)
+
+
 @dataclass
 class Content:
     """The content of an open file in an anonymous temporary file, shared by all local handles."""
 
-    file: IO[bytes] = field(default_factory=lambda: tempfile.TemporaryFile(buffering=0))  # noqa: SIM115
+    file: IO[bytes] = field(default_factory=open_temporary_file)
     lock: Any = field(default_factory=threading.RLock)
     etag: str = ""
     changed: bool = False
@@ -65,7 +69,8 @@ class Content:
     closed_at: float = 0.0
 
     def size(self) -> int:
-        return os.fstat(self.file.fileno()).st_size
+        file = self.file  # keeps it open if a download replaces it
+        return os.fstat(file.fileno()).st_size
 
 
 class Buckets:
@@ -77,6 +82,8 @@ class Buckets:
         self.entries: dict[str, tuple[Entry, float, int]] = {}
         self.listings: dict[tuple[int, str], tuple[float, dict[str, Entry]]] = {}
         self.rules: dict[str, tuple[float, str]] = {}  # .htaccess files and PUBLIC_LIST, by key
+        self.writes = 0  # a lookup that overlaps a write may be stale, and is not cached
+        self.guard = threading.Lock()
 
     def choose_bucket(self, key: str) -> str:
         """Return the bucket in which a new file belongs."""
@@ -133,12 +140,15 @@ class Buckets:
         is_fresh = entry is not None and time.monotonic() < at + (FOLDER_S if entry.folder else FILE_S)
         if entry and is_fresh and (entry.folder or (pid == get_caller_pid() and not self.is_misplaced(key, entry))):
             return entry
+        writes = self.writes
         found = next(filter(None, (self.lookup_in(bucket, key) for bucket in self.list_buckets(key))), None)
         if found and self.is_misplaced(key, found):  # for example, its .htaccess rules have changed
             self.rules.clear()  # another web server may have moved it by newer rules
             if self.is_misplaced(key, found):
                 found = self.move(found.bucket, key, self.choose_bucket(key), key)
-        self.update_cache(key, found)
+        with self.guard:
+            if writes == self.writes or (found and found.folder):
+                self.update_cache(key, found)
         return found
 
     def find_folder_time(self, key: str) -> float:
@@ -258,7 +268,9 @@ class Buckets:
             raise FuseOSError(errno.EEXIST)
         if status != 200:
             raise FuseOSError(errno.EACCES)
-        self.update_cache(key, Entry(bucket, size, time.time(), received.get("etag", "")))
+        with self.guard:
+            self.writes += 1
+            self.update_cache(key, Entry(bucket, size, time.time(), received.get("etag", "")))
         return received.get("etag", "")
 
     def delete(self, bucket: str, key: str) -> None:

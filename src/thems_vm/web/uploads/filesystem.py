@@ -9,7 +9,7 @@ from typing import Any
 
 from fusepy import FuseOSError, Operations, fuse_get_context
 
-from thems_vm.web.uploads.buckets import Buckets, Content, Entry
+from thems_vm.web.uploads.buckets import Buckets, Content, Entry, open_temporary_file
 from thems_vm.web.uploads.names import BY_PREFIX, EMPTY, RULES, SIZE, YEAR
 
 CONTENT_S = 10.0  # how long a closed file's content is cached: WordPress reads an image many times
@@ -79,8 +79,8 @@ class Uploads(Operations):  # type: ignore[misc]
         with self.guard:
             if fi.flags & os.O_EXCL:
                 self.buckets.put(key, None, only_new=True)
-            content = self.contents[key] = Content(changed=True)
-            content.users = 1
+            old = self.contents.get(key)  # still open, if another web server has deleted it
+            self.contents[key] = Content(changed=True, users=1 + (old.users if old else 0))
         return 0
 
     def open(self, path: str, fi: Any) -> int:
@@ -93,22 +93,27 @@ class Uploads(Operations):  # type: ignore[misc]
         entry = self.buckets.lookup(key)
         with self.guard:
             self.drop_old()
-            content = self.contents.get(key)
-            if content is None or not (content.changed or empty or (entry and content.etag == entry.etag)):
-                content = self.contents[key] = Content()
+            content = self.contents.get(key) or self.contents.setdefault(key, Content())
             content.users += 1
-        with content.lock:
-            if empty:
-                content.file.truncate(0)
-                content.changed = True
-            elif not content.changed and (not entry or content.etag != entry.etag or not content.etag):
-                bucket = entry.bucket if entry else self.buckets.choose_bucket(key)
-                status, received, _ = self.buckets.store.request("GET", bucket, key, into=content.file)
-                if status != 200:
-                    self.release(f"/{key}", None)
-                    raise FuseOSError(errno.ENOENT)
-                content.etag = received.get("etag", "")
+        try:
+            with content.lock:
+                if empty:
+                    content.file.truncate(0)
+                    content.changed = True
+                elif not (content.changed or (entry and content.etag and content.etag == entry.etag)):
+                    self.download(entry.bucket if entry else self.buckets.choose_bucket(key), key, content)
+        except OSError:
+            self.release(f"/{key}", None)
+            raise
         return content
+
+    def download(self, bucket: str, key: str, content: Content) -> None:
+        """Replace a content with the stored object. Open handles read the old one until the new one is complete."""
+        file = open_temporary_file()
+        status, received, _ = self.buckets.store.request("GET", bucket, key, into=file)
+        if status != 200:
+            raise FuseOSError(errno.ENOENT)
+        content.file, content.etag = file, received.get("etag", "")
 
     def drop_old(self) -> None:
         limit = time.monotonic() - CONTENT_S
@@ -117,7 +122,8 @@ class Uploads(Operations):  # type: ignore[misc]
                 del self.contents[key]
 
     def read(self, path: str, size: int, offset: int, _fi: Any) -> bytes:
-        return os.pread(self.contents[path[1:]].file.fileno(), size, offset)
+        file = self.contents[path[1:]].file  # keeps it open if a download replaces it
+        return os.pread(file.fileno(), size, offset)
 
     def write(self, path: str, data: bytes, offset: int, fi: Any) -> int:
         content = self.contents[path[1:]]
