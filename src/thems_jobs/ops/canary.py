@@ -1,5 +1,6 @@
 """The judgement of upgraded VMs: the smoke test, the soak, the return to a cluster, and the shop after a failover."""
 
+from collections.abc import Callable
 from dataclasses import replace
 
 from thems_jobs.core.facts import Facts, Machine, Phase, Promotion
@@ -98,7 +99,10 @@ def download_packages(platform: Platform, clients: Clients, facts: Facts, step: 
     return packages.download_packages(platform, clients, facts, step)
 
 
-def repeat_smoke_test(platform: Platform, clients: Clients, facts: Facts, machine: Machine) -> StepResult:
+def repeat_smoke_test(
+    platform: Platform, clients: Clients, facts: Facts, machine: Machine,
+    on_first_failure: Callable[[], None] = lambda: None,
+) -> StepResult:  # fmt: skip
     """Return the first success of a VM's smoke test, or else its last error."""
     test, until, failures = get_effects(platform, machine.tier).smoke_test, clients.clock.now() + SMOKE_TEST_S, 0
     while True:
@@ -106,6 +110,8 @@ def repeat_smoke_test(platform: Platform, clients: Clients, facts: Facts, machin
             return StepResult(learned={"smoke_tested": True}, message=test(platform, clients, facts, machine))
         except ThemsError as error:
             failures += 1
+            if failures == 1:
+                on_first_failure()
             if failures >= SMOKE_TEST_ATTEMPTS and clients.clock.now() >= until:
                 return StepResult(error)
         clients.clock.wait([], POLL_S)

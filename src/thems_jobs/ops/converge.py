@@ -2,8 +2,9 @@
 
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from thems_jobs.clients import snippets
@@ -48,7 +49,7 @@ def converge(
     results = _converge_batch(platform, clients, facts, others) if others else {}
     results = {key: replace(done, period=(began, clients.clock.now())) for key, done in results.items()}
     # If none works, there is nothing to lose, and the new configuration may be the repair.
-    works = any(not _find_problem(platform, clients, facts, step) for step in careful)
+    works = any(_is_working(platform, clients, facts, step) for step in careful)
     for step in sorted(careful, key=lambda one: usage.get(one.target).holds_vip or usage.get(one.target).goes_last):
         began, error = clients.clock.now(), next((result.error for result in results.values() if result.error), None)
         if error := error or mark_outdated(step).error:
@@ -61,15 +62,13 @@ def converge(
     return results
 
 
-def _find_problem(platform: Platform, clients: Clients, facts: Facts, step: Step) -> str:
-    """Return why a VM fails its smoke test; "" if it passes."""
-    error = canary.repeat_smoke_test(platform, clients, facts, facts.machines[step.target]).error
-    return error.detail if error else ""
+def _is_working(platform: Platform, clients: Clients, facts: Facts, step: Step) -> bool:
+    return not canary.repeat_smoke_test(platform, clients, facts, facts.machines[step.target]).error
 
 
 @contextmanager
-def _drain_if_faulty(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Iterator[None]:
-    """Drain a web server for the block if it fails a smoke test that a peer passes.
+def _drain_faulty(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Iterator[None]:
+    """Drain a web server that has failed its smoke test for the block, if a peer passes.
 
     Draining it before the change would take a tier below its minimum. If the undrain fails, the next plan has it.
     """
@@ -91,7 +90,7 @@ def _drain_if_faulty(platform: Platform, clients: Clients, facts: Facts, step: S
             log.warning("The weight of %s could not be set to %d: %s", machine.name, weight, error)
 
     peers = [one for one in facts.list_machines(machine.tier) if is_serving(one) and one.name != machine.name]
-    is_faulty = machine.tier == platform.balancing.web_tier and not passes(machine) and any(map(passes, peers))
+    is_faulty = machine.tier == platform.balancing.web_tier and any(map(passes, peers))
     if is_faulty:
         set_weight(0, "fails its smoke test, and is drained")
     yield
@@ -110,17 +109,18 @@ def _converge_and_test(platform: Platform, clients: Clients, facts: Facts, step:
     if done.error:
         return done
     rollback = {"thems_snippets": mark_unsafe(previous), "thems_roles_digest": digest, "thems_custom_roles": []}
-    with _drain_if_faulty(platform, clients, facts, step):
-        if not (problem := _find_problem(platform, clients, facts, step)):
+    with ExitStack() as drained:
+        drain = partial(drained.enter_context, _drain_faulty(platform, clients, facts, step))
+        if not (problem := canary.repeat_smoke_test(platform, clients, facts, machine, drain).error):
             return replace(done, message="configured alone; its smoke test passed")
         failure = _converge_batch(platform, clients, facts, [step], rollback)[step.key].error
     remedy = "The tier's next VMs were not changed. Correct custom/, then run: thems-jobs provision"
-    if failure or _find_problem(platform, clients, facts, step):
+    if failure or not _is_working(platform, clients, facts, step):
         state = f"The rollback failed: {failure.detail}" if failure else "It fails with its previous snippets too."
         remedy += f" --replace {machine.name}"
     else:
         state = "It has its previous snippets again, and passes."
-    detail = f"with the new configuration, its smoke test fails: {problem.rstrip('.')}. {state}"
+    detail = f"with the new configuration, its smoke test fails: {problem.detail.rstrip('.')}. {state}"
     return StepResult(StepFailed(machine.name, detail, remedy, "converge-failed"))
 
 
