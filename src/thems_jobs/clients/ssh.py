@@ -299,7 +299,8 @@ class Ssh:
     def _drop(self, address: str) -> None:
         self._responded_at.pop(address, None)
         arguments = ["ssh", *self.options, "-O", "exit", f"{self.user}@{address}"]
-        subprocess.run(arguments, capture_output=True, timeout=CONNECT_TIMEOUT_S, check=False)
+        with suppress(subprocess.TimeoutExpired):  # the connection ends by itself after PERSIST_S
+            subprocess.run(arguments, capture_output=True, timeout=CONNECT_TIMEOUT_S, check=False)
 
 
 def strip_comment(key: str) -> str:

@@ -97,3 +97,9 @@ def test_a_successful_call_proves_the_host_key_until_another_is_trusted(picky: S
 def test_a_timeout_names_the_program_and_none_of_its_arguments(picky: Ssh, prefix: str) -> None:
     with pytest.raises(Unreachable, match="no response to 'thems-packages' within 0 s"):
         picky.run("192.0.2.4", [*prefix.split(), "/usr/local/sbin/thems-packages", "offer"], timeout_s=0)
+
+
+def test_a_timeout_is_reported_even_if_closing_the_connection_times_out_too(picky: Ssh, tmp_path: Path) -> None:
+    (tmp_path / "bin" / "ssh").write_text("#!/bin/sh\nexec sleep 60\n")
+    with pytest.raises(Unreachable, match="no response"):
+        picky.run("192.0.2.4", ["true"], timeout_s=0)
