@@ -1,6 +1,8 @@
 """The examples of docs/how-to/customize.md, and mistakes in them, on the platform that `init` writes."""
 
 import shutil
+import signal
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -59,11 +61,16 @@ def test_a_bad_snippet_changes_nothing(shop: DatabaseShop) -> None:
     assert ask_all(shop, "grep -c 512M /etc/thems-php/conf.d/90-shop.ini || true", "web") == {"0"}
 
 
-def test_a_snippet_that_drops_cookies_is_rolled_back(shop: DatabaseShop) -> None:
+def test_a_snippet_that_drops_cookies_is_rolled_back_even_after_a_kill(shop: DatabaseShop) -> None:
     write_custom(shop.layout.directory, {"apache/a.conf": "Header always unset Set-Cookie"})
-    run = shop.start("provision", "web", "--yes").until_said("is drained", 900)
-    assert all("Set-Cookie" in fetch(shop, "/wp-login.php").headers for _ in range(6)), "it still has traffic"
-    assert run.wait(900).code == 6
+    killed = shop.start("provision", "web", "--yes").until_said("is drained", 900)
+    killed.send(signal.SIGKILL)
+    killed.wait()
+    run = shop.start("provision", "web", "--yes")
+    while run.process.poll() is None:
+        assert "Set-Cookie" in fetch(shop, "/wp-login.php").headers, "it has traffic"
+        time.sleep(2)
+    assert run.wait().code == 6
     assert "has its traffic back" in run.said
     message = run.report["message"]
     assert "lose their cookies" in message

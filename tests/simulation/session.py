@@ -221,8 +221,11 @@ class SshOfRun:
                 raise Unreachable(address, "it does not answer.")
             if command[-1] == EXPIRY_SCRIPT:
                 return CommandResult(0, issue_certificate(vm.certified_until) if vm.certified_until else "", "")
-            if command[-1] == APPLIED_SCRIPT:
-                return CommandResult(0, f"digest\n{json.dumps(vm.snippets)}", "")
+            if APPLIED_SCRIPT in command:
+                stored = vm.stored_snippets.get(command[-1], {}) if command[-1] else vm.snippets
+                return CommandResult(0, f"{command[-1] or 'digest'}\n{json.dumps(stored)}", "")
+            if command[:3] == ["sudo", "-u", "shop"]:  # thems-local-uploads finds no files
+                return CommandResult(0, "{}", "")
             if command[-1] == SHOP_CA_SCRIPT:
                 return CommandResult(0, NO_SHOP_CA, "")
             if STATE_SCRIPT in command:
@@ -243,7 +246,7 @@ class SshOfRun:
                 return CommandResult(0, "".join(json.dumps({"_msg": word}) + "\n" for word in words), "")
             return CommandResult(0, f"{int(world.now()) - 600} 1000 1000000 0", "")
 
-        reads = "curl" in command or command[-1] in (EXPIRY_SCRIPT, APPLIED_SCRIPT) or STATE_SCRIPT in command
+        reads = {"curl", EXPIRY_SCRIPT, APPLIED_SCRIPT, STATE_SCRIPT} & {*command}
         return self._session.read(answer) if reads else self._session.write(answer)
 
     def trust_host_keys(self, keys: Mapping[str, str]) -> None:

@@ -63,6 +63,7 @@ class Vm:
     ready_at: float = float("inf")  # when SSH and the guest agent become reachable
     converged: str = ""  # the role it was configured for
     snippets: dict[str, str] = field(default_factory=dict)  # the operator's, by name
+    stored_snippets: dict[str, dict[str, str]] = field(default_factory=dict)  # by the roles' digest
     table: dict[str, tuple[str, int]] = field(default_factory=dict)  # backend list: name -> (address, weight)
     leaves: dict[str, float] = field(default_factory=dict)  # by backend: when its last connection closes
     database: Database = field(default_factory=Database)

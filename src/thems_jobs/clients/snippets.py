@@ -12,13 +12,17 @@ if TYPE_CHECKING:
 
 APPLIED_SCRIPT = """
 read -r _ digest < /etc/thems-baked
+digest=${1:-$digest}
 echo "$digest"
 cat "/var/lib/thems-snippets/$digest.json" 2> /dev/null || echo {}
 """
 
 
-def fetch_applied(ssh: Ssh, name: str, address: str) -> tuple[str, dict[str, str]]:
-    """Return the digest of a VM's roles, and the text of its snippets by name. Raise Unreachable or StepFailed."""
-    digest, _, snippets = ssh.run(address, ["sudo", "sh", "-c", APPLIED_SCRIPT]).output.partition("\n")
+def fetch_applied(ssh: Ssh, name: str, address: str, digest: str) -> tuple[str, dict[str, str]]:
+    """Return a roles' digest, and the text of its snippets by name. Raise Unreachable or StepFailed.
+
+    If `digest` is "", it is the one that the VM runs with.
+    """
+    digest, _, snippets = ssh.run(address, ["sudo", "sh", "-c", APPLIED_SCRIPT, "sh", digest]).output.partition("\n")
     with parsing_response(name, "the list of its snippets", StepFailed):
         return digest, dict(json.loads(snippets))

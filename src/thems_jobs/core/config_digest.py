@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from thems_jobs.core.facts import Facts, Machine
 
 DIGEST_SEPARATOR = "+"
+OUTDATED = "outdated"  # precedes ROLES from the start of a change until the VM has passed its checks
 
 
 def join_digests(roles: str, secrets: str) -> str:
@@ -22,7 +23,12 @@ def get_roles_digest(configuration: str) -> str:
 
 def mark_roles_outdated(configuration: str) -> str:
     """Return the configuration digest with a roles' part that matches no roles; "" stays ""."""
-    return configuration and "outdated" + configuration.removeprefix(get_roles_digest(configuration))
+    return configuration and OUTDATED + configuration.removeprefix(OUTDATED)
+
+
+def get_checked_roles(machine: Machine) -> str:
+    """Return the digest of the roles with which a VM last passed its checks; "" if unknown."""
+    return get_roles_digest(get_applied_digest(machine)).removeprefix(OUTDATED)
 
 
 def set_trusted_cas(configuration: str, cas: Iterable[str]) -> str:

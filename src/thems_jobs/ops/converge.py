@@ -1,19 +1,19 @@
 """The step `converge`: the configuration of VMs with Ansible."""
 
 import logging
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
-from functools import partial
 from typing import Any
 
 from thems_jobs.clients import snippets
 from thems_jobs.clients.ansible import translate_error
 from thems_jobs.config.custom_folder import read_custom
-from thems_jobs.core.config_digest import get_roles_digest
+from thems_jobs.core.config_digest import get_checked_roles, get_roles_digest
 from thems_jobs.core.facts import Facts, Machine
 from thems_jobs.core.job import StepResult
 from thems_jobs.core.machines.capacity import is_serving
+from thems_jobs.core.machines.lifecycle import is_quarantined
 from thems_jobs.core.plan import Step
 from thems_jobs.core.roles import registry
 from thems_jobs.core.rules import FULL_WEIGHT
@@ -38,27 +38,34 @@ def converge(
     """
     tier = facts.machines[steps[0].target].tier
     wanted = get_roles_digest(facts.configurations.get(tier, ""))
-    careful = [
+    usage, machines = registry.compute_tier_usages(platform, facts)[tier], facts.machines
+    quarantined = [step for step in steps if is_quarantined(facts, usage, machines[step.target])]
+    serving = [
         step for step in steps
-        if is_serving(machine := facts.machines[step.target]) and get_roles_digest(machine.converged) != wanted
+        if is_serving(machine := machines[step.target]) and get_roles_digest(machine.converged) != wanted
+        and step not in quarantined
     ]  # fmt: skip
-    if not (careful and read_custom(platform).select(platform, tier).names):
+    if not (quarantined or (serving and read_custom(platform).select(platform, tier).names)):
         return _converge_batch(platform, clients, facts, steps)
-    usage, others = registry.compute_tier_usages(platform, facts)[tier], [s for s in steps if s not in careful]
+    serving.sort(key=lambda one: usage.get(one.target).holds_vip or usage.get(one.target).goes_last)
+    others = [step for step in steps if step not in quarantined + serving]
     began = clients.clock.now()
     results = _converge_batch(platform, clients, facts, others) if others else {}
     results = {key: replace(done, period=(began, clients.clock.now())) for key, done in results.items()}
     # If none works, there is nothing to lose, and the new configuration may be the repair.
-    works = any(_is_working(platform, clients, facts, step) for step in careful)
-    for step in sorted(careful, key=lambda one: usage.get(one.target).holds_vip or usage.get(one.target).goes_last):
+    works = any(_is_working(platform, clients, facts, step) for step in serving)
+    works = works or any(_has_working_peer(platform, clients, facts, machines[step.target]) for step in quarantined)
+    for step in quarantined + serving:
         began, error = clients.clock.now(), next((result.error for result in results.values() if result.error), None)
-        if error := error or mark_outdated(step).error:
-            done = StepResult(error, is_untried=True)
+        marked = StepResult(error) if error else mark_outdated(step)
+        if marked.error:
+            done = StepResult(marked.error, is_untried=True)
         elif works:
             done = _converge_and_test(platform, clients, facts, step)
         else:
             done = _converge_batch(platform, clients, facts, [step])[step.key]
-        results[step.key] = replace(done, period=(began, clients.clock.now()))
+        learned = marked.learned if done.error else done.learned
+        results[step.key] = replace(done, learned=learned, period=(began, clients.clock.now()))
     return results
 
 
@@ -66,62 +73,70 @@ def _is_working(platform: Platform, clients: Clients, facts: Facts, step: Step) 
     return not canary.repeat_smoke_test(platform, clients, facts, facts.machines[step.target]).error
 
 
-@contextmanager
-def _drain_faulty(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Iterator[None]:
-    """Drain a web server that has failed its smoke test for the block, if a peer passes.
+def _has_working_peer(platform: Platform, clients: Clients, facts: Facts, machine: Machine) -> bool:
+    """Return whether another VM of the tier has traffic and passes its smoke test."""
+    usage = registry.compute_tier_usages(platform, facts)[machine.tier]
+    for peer in facts.list_machines(machine.tier):
+        if peer.name != machine.name and is_serving(peer) and all(usage.get(peer.name).weights):
+            with suppress(ThemsError):
+                get_effects(platform, machine.tier).smoke_test(platform, clients, facts, peer)
+                return True
+    return False
 
-    Draining it before the change would take a tier below its minimum. If the undrain fails, the next plan has it.
-    """
-    machine = facts.machines[step.target]
-    effects = get_effects(platform, machine.tier)
 
-    def passes(one: Machine) -> bool:
-        try:
-            effects.smoke_test(platform, clients, facts, one)
-        except ThemsError:
-            return False
-        return True
-
-    def set_weight(weight: int, result: str) -> None:
-        try:
-            effects.set_weight(platform, clients, facts, [step], weight)
-            log.warning("%s %s.", machine.name, result)
-        except ThemsError as error:
-            log.warning("The weight of %s could not be set to %d: %s", machine.name, weight, error)
-
-    peers = [one for one in facts.list_machines(machine.tier) if is_serving(one) and one.name != machine.name]
-    is_faulty = machine.tier == platform.balancing.web_tier and any(map(passes, peers))
-    if is_faulty:
-        set_weight(0, "fails its smoke test, and is drained")
-    yield
-    if is_faulty:
-        set_weight(FULL_WEIGHT, "has its traffic back")
+def _set_weight(platform: Platform, clients: Clients, facts: Facts, step: Step, weight: int) -> bool:
+    """Drain or undrain a VM. Return whether that worked; a failure must not prevent the rollback."""
+    try:
+        get_effects(platform, facts.machines[step.target].tier).set_weight(platform, clients, facts, [step], weight)
+    except ThemsError as error:
+        log.warning("The weight of %s could not be set to %d: %s", step.target, weight, error)
+        return False
+    log.warning("%s %s.", step.target, "has its traffic back" if weight else "fails its smoke test, and is drained")
+    return True
 
 
 def _converge_and_test(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
-    """Configure a serving VM. If it fails its smoke test afterwards, roll its snippets back."""
+    """Configure a serving VM. If it fails its smoke test afterwards, roll its snippets back.
+
+    A web server is drained while it fails. Draining it before the change would take a tier below its minimum.
+    """
     machine = facts.machines[step.target]
-    try:
-        digest, previous = snippets.fetch_applied(clients.ssh, machine.name, machine.address)
+    is_drained = is_quarantined(facts, registry.compute_tier_usages(platform, facts)[machine.tier], machine)
+
+    def drain() -> None:
+        nonlocal is_drained
+        if machine.tier == platform.balancing.web_tier and _has_working_peer(platform, clients, facts, machine):
+            is_drained |= _set_weight(platform, clients, facts, step, 0)
+
+    try:  # after a killed run, the VM's own digest may be the faulty one
+        digest, previous = snippets.fetch_applied(clients.ssh, step.target, machine.address, get_checked_roles(machine))
     except ThemsError as error:
         return StepResult(error)
     done = _converge_batch(platform, clients, facts, [step])[step.key]
     if done.error:
         return done
-    rollback = {"thems_snippets": mark_unsafe(previous), "thems_roles_digest": digest, "thems_custom_roles": []}
-    with ExitStack() as drained:
-        drain = partial(drained.enter_context, _drain_faulty(platform, clients, facts, step))
-        if not (problem := canary.repeat_smoke_test(platform, clients, facts, machine, drain).error):
-            return replace(done, message="configured alone; its smoke test passed")
-        failure = _converge_batch(platform, clients, facts, [step], rollback)[step.key].error
+    problem = canary.repeat_smoke_test(platform, clients, facts, machine, drain).error
+    damage = _roll_back(platform, clients, facts, step, digest, previous) if problem else ""
+    if is_drained and not damage:
+        _set_weight(platform, clients, facts, step, FULL_WEIGHT)
+    if not problem:
+        return replace(done, message="configured alone; its smoke test passed")
+    state = "It has its previous snippets again, and passes."
     remedy = "The tier's next VMs were not changed. Correct custom/, then run: thems-jobs provision"
-    if failure or not _is_working(platform, clients, facts, step):
-        state = f"The rollback failed: {failure.detail}" if failure else "It fails with its previous snippets too."
-        remedy += f" --replace {machine.name}"
-    else:
-        state = "It has its previous snippets again, and passes."
+    if damage:
+        state, remedy = f"{damage} It stays drained." if is_drained else damage, f"{remedy} --replace {machine.name}"
     detail = f"with the new configuration, its smoke test fails: {problem.detail.rstrip('.')}. {state}"
     return StepResult(StepFailed(machine.name, detail, remedy, "converge-failed"))
+
+
+def _roll_back(
+    platform: Platform, clients: Clients, facts: Facts, step: Step, digest: str, previous: dict[str, str]
+) -> str:
+    """Give a VM its previous snippets. Return a sentence on why it still fails; "" if it works again."""
+    rollback = {"thems_snippets": mark_unsafe(previous), "thems_roles_digest": digest, "thems_custom_roles": []}
+    if failure := _converge_batch(platform, clients, facts, [step], rollback)[step.key].error:
+        return f"The rollback failed: {failure.detail}"
+    return "" if _is_working(platform, clients, facts, step) else "It fails with its previous snippets too."
 
 
 def _converge_batch(

@@ -2,7 +2,9 @@
 
 from dataclasses import dataclass, replace
 
+from thems_jobs.core.config_digest import OUTDATED, get_applied_digest
 from thems_jobs.core.facts import IN_PROGRESS, LOGS_SHIPPED, LOGS_STUCK, SERVED, Facts, Machine, Phase
+from thems_jobs.core.machines.capacity import is_serving
 from thems_jobs.core.plan import Action, Step, Wait, add_predecessors, chain
 from thems_jobs.core.rules import FULL_WEIGHT, MachineUsage, TierUsage, TierUsages, log_server_available
 from thems_jobs.core.schema.platform import Platform
@@ -82,6 +84,20 @@ def is_unpromoted(facts: Facts, machine: Machine) -> bool:
 def has_rejected_template(facts: Facts, machine: Machine) -> bool:
     """Return whether the VM serves, but its template has since been rejected. Such VMs are removed first."""
     return machine.phase is Phase.SERVING and machine.build in facts.unpromoted_builds
+
+
+def is_quarantined(facts: Facts, tier: TierUsage, machine: Machine) -> bool:
+    """Return whether `converge` has drained the VM for a failed smoke test.
+
+    While a peer serves, no job undrains it before it is configured again.
+    """
+    return (
+        0 in tier.get(machine.name).weights
+        and not tier.joins
+        and machine.phase is Phase.SERVING
+        and get_applied_digest(machine).startswith(OUTDATED)
+        and any(is_serving(one) and _has_full_weight(tier.get(one.name)) for one in facts.list_machines(machine.tier))
+    )
 
 
 def _wait(platform: Platform, action: Action, name: str) -> Step:
@@ -167,7 +183,8 @@ def plan_serving(
     tier = uses[machine.tier]
     use, pending = tier.get(machine.name), _find_pending_work(platform, facts, tier, machine, node)
     renewed = machine.run.renewed and not pending.boot
-    steps = [_batched_step(Action.UNDRAIN, machine)] if pending.weight else []
+    undrains = pending.weight and not is_quarantined(facts, tier, machine)
+    steps = [_batched_step(Action.UNDRAIN, machine)] if undrains else []
     steps += pending.boot
     if pending.converge:
         steps.append(_batched_step(Action.CONVERGE, machine))

@@ -11,6 +11,7 @@ from thems_jobs.core.machines.capacity import compute_targets, count_serving, de
 from thems_jobs.core.machines.disk_usage import NEARLY_FULL
 from thems_jobs.core.machines.expiry import TOKEN, describe_mtls_expiry, find_expiries
 from thems_jobs.core.machines.failover import FailoverFacts
+from thems_jobs.core.machines.lifecycle import is_quarantined
 from thems_jobs.core.monitoring.planned_work import (
     evaluate_galera_health,
     is_tier_in_work,
@@ -41,6 +42,7 @@ OUTAGES = {
     "balancer": CANNOT_BROWSE, "web": CANNOT_BUY, "proxy": CANNOT_BUY, "database": CANNOT_BUY,
     "store": "Customers may miss pictures",
 }  # fmt: skip
+QUARANTINED = "is drained, because it failed its smoke test"
 READ_LOG = "Read its log: thems-jobs logs --machine {name} --errors"
 # {Galera gate: (its part of the subject, the fact, the action)}. A cause comes before its consequences.
 GALERA = {
@@ -176,6 +178,7 @@ def _check_vips(platform: Platform, facts: Facts) -> Iterator[Finding]:
 
 def _check_machines(platform: Platform, facts: Facts) -> Iterator[Finding]:
     """Check each serving VM and edge, and that no tier lacks a VM."""
+    usages = registry.compute_tier_usages(platform, facts)
     for name, target in compute_targets(platform, facts).items():
         role, there, unhealthy = platform.tiers[name].role, count_serving(platform, facts, name), 0
         works = there > target // 2 if role == "database" else there > 0
@@ -187,6 +190,9 @@ def _check_machines(platform: Platform, facts: Facts) -> Iterator[Finding]:
                 state = f"fails its health check ({reason})" if machine.reachable else f"is {reason}"
                 yield Problem("machines", machine.name, f"{machine.name} {state}", action, effect)
                 unhealthy += 1
+            elif is_quarantined(facts, usages[name], machine):
+                problem = Problem("machines", machine.name, f"{machine.name} {QUARANTINED}", action)
+                yield Unchecked("machines", machine.name) if facts.active_lease else problem
         if there + unhealthy < target:
             fact = f"the tier {name} has only {there} of its {target} VMs in service"
             if left := ", ".join(machine.name for machine in list_unfinished(facts) if machine.tier == name):

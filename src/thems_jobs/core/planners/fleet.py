@@ -25,6 +25,7 @@ from thems_jobs.core.machines.lifecycle import (
     get_clone_slot,
     has_rejected_template,
     is_being_destroyed,
+    is_quarantined,
     is_task_failed,
     is_unpromoted,
     may_have_traffic,
@@ -354,7 +355,7 @@ def _choose(
     rest = [machine for machine in machines if machine.name not in gone]
     surplus = sort_for_removal(rest, last)
     if not usage.joins:
-        surplus.sort(key=lambda machine: not has_rejected_template(facts, machine))
+        surplus.sort(key=lambda one: not (has_rejected_template(facts, one) or is_quarantined(facts, usage, one)))
     leaving += surplus[: max(0, len(rest) - target)]
     leaving.sort(key=lambda machine: machine.name in last)
     gone |= {machine.name for machine in leaving}

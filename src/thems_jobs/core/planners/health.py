@@ -4,6 +4,7 @@ from thems_jobs.core.facts import Facts, Machine, Node, Phase, parse_machine_num
 from thems_jobs.core.machines import gates
 from thems_jobs.core.machines.capacity import compute_targets, count_serving, describe_problem, is_serving
 from thems_jobs.core.machines.identity import format_machine_name, format_vm_name, list_unreachable_vms
+from thems_jobs.core.machines.lifecycle import is_quarantined
 from thems_jobs.core.plan import Action, Refusal, Step, merge_fragments
 from thems_jobs.core.planners.fleet import ignore_config_drift, plan_tiers
 from thems_jobs.core.roles import registry
@@ -19,6 +20,7 @@ def check_platform_health(platform: Platform, facts: Facts) -> list[Refusal]:
     refusals += [gates.refuse_unhealthy_node(node) for node in list_unhealthy_nodes(platform, facts)]
     down, short = {tier: _list_down(facts, tier) for tier in platform.tiers}, _list_underweighted(platform, facts)
     usages = registry.compute_tier_usages(platform, facts)
+    short += [m.name for tier in usages for m in facts.list_machines(tier) if is_quarantined(facts, usages[tier], m)]
     for tier, target in compute_targets(platform, facts).items():
         refusals += _too_few(platform, facts, tier, target, down[tier]) or _check_redundancy(tier, usages[tier])
     refusals += [

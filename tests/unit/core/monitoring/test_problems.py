@@ -6,8 +6,10 @@ import pytest
 
 from tests.support import sample_clusters
 from tests.support import sample_database_tier as databases
+from tests.support.fact_builders import with_machine
 from tests.support.sample_platforms import AT, make_platform, serving, sound_facts
 from thems_jobs.core.certificate import Certificate
+from thems_jobs.core.config_digest import mark_roles_outdated
 from thems_jobs.core.edges.edges import Edge, EdgeFacts
 from thems_jobs.core.facts import EXPIRY_UNKNOWN, Facts, Machine, TemplateImage, Unknown, UnmanagedVm
 from thems_jobs.core.monitoring.findings import ExtraStatus, list_findings
@@ -22,6 +24,9 @@ from thems_jobs.core.monitoring.problems import (
     plan_values,
 )
 from thems_jobs.core.monitoring.templates import build_export
+from thems_jobs.core.plan import Action
+from thems_jobs.core.planners.fleet import plan_tiers
+from thems_jobs.core.planners.health import check_platform_health
 from thems_jobs.core.roles.balancer import BalancerFacts
 from thems_jobs.core.roles.database.facts import DatabaseFacts
 from thems_jobs.core.schema.platform import AcmeConfig, Https, Platform
@@ -73,6 +78,23 @@ def test_each_vm_has_one_problem_that_says_whether_customers_notice() -> None:
     both = wrong(having(facts, serving(PLATFORM, "web", 1, running=False)))
     assert both["machines: shop-web-1"].name == "Customers probably cannot buy: shop-web-1 is switched off"
     assert [*wrong(having(SOUND, without="shop-web-2"))] == ["machines: tier web"]
+
+
+@pytest.mark.parametrize("peer_runs", [True, False])
+def test_a_quarantined_web_server_is_reported_and_returns_only_if_no_other_serves(peer_runs: bool) -> None:
+    name, balancers = "shop-web-1", SOUND.get(BalancerFacts)
+    stamp = SOUND.machines[name].stamp
+    assert stamp
+    outdated = mark_roles_outdated(stamp.converged)
+    views = {
+        balancer: replace(view, servers={**view.servers, name: replace(view.servers[name], weight=0)})
+        for balancer, view in balancers.reachable.items()
+    }
+    facts = with_machine(SOUND, name, converged=outdated, stamp=replace(stamp, converged=outdated))
+    facts = with_machine(facts.updated(replace(balancers, serving=views)), "shop-web-2", running=peer_runs)
+    assert (f"machines: {name}" in wrong(facts)) == peer_runs
+    assert (Action.UNDRAIN in {step.action for step in plan_tiers(PLATFORM, facts, {"web": 2}).steps}) != peer_runs
+    assert name in {refusal.subject for refusal in check_platform_health(PLATFORM, facts)}
 
 
 def test_each_unhealthy_edge_is_reported() -> None:
