@@ -66,6 +66,7 @@ def test_a_snippet_that_drops_cookies_is_rolled_back_even_after_a_kill(shop: Dat
     killed = shop.start("provision", "web", "--yes").until_said("is drained", 900)
     killed.send(signal.SIGKILL)
     killed.wait()
+    assert "quarantined" in shop.start("status").wait().output
     run = shop.start("provision", "web", "--yes")
     while run.process.poll() is None:
         assert "Set-Cookie" in fetch(shop, "/wp-login.php").headers, "it has traffic"

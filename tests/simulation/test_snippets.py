@@ -146,6 +146,22 @@ def test_a_web_server_that_a_rollback_does_not_repair_stays_drained(schedule: Sc
     assert not damaged.keys() & {vm.name for vm in schedule.in_use("web")}, "a working one was removed instead"
 
 
+def test_a_web_server_that_needs_its_weight_back_still_waits_for_its_turn(schedule: Schedule) -> None:
+    bad, reached, drained = {"apache/a.conf": "Header always unset Set-Cookie"}, set[str](), schedule.in_use("web")[0]
+
+    def is_faulty(vm: Vm) -> bool:
+        reached.update(one.name for one in schedule.in_use("web") if one.snippets == bad)
+        schedule.monitor.least = 0
+        return vm.snippets == bad
+
+    schedule.world.is_faulty, schedule.monitor.least = is_faulty, 0
+    for balancer in schedule.in_use("lb"):
+        balancer.table[drained.name] = (balancer.table[drained.name][0], 0)
+    commit(schedule, bad, "web")
+    halted(schedule, provision_wish(schedule.platform), "converge-failed")
+    assert len(reached) == 1
+
+
 def test_no_web_server_is_drained_while_its_peers_fail_too(schedule: Schedule) -> None:
     """As when the database fails. The simulation itself asserts the tier's minimum."""
     schedule.world.is_faulty = lambda vm: vm.converged == "web" and any(one.snippets for one in schedule.in_use("web"))

@@ -54,7 +54,7 @@ def converge(
     results = {key: replace(done, period=(began, clients.clock.now())) for key, done in results.items()}
     # If none works, there is nothing to lose, and the new configuration may be the repair.
     works = any(_is_working(platform, clients, facts, step) for step in serving)
-    works = works or any(_has_working_peer(platform, clients, facts, machines[step.target]) for step in quarantined)
+    works = works or _has_working_peer(platform, clients, facts, machines[(quarantined + serving)[0].target])
     for step in quarantined + serving:
         began, error = clients.clock.now(), next((result.error for result in results.values() if result.error), None)
         marked = StepResult(error) if error else mark_outdated(step)
@@ -121,7 +121,7 @@ def _converge_and_test(platform: Platform, clients: Clients, facts: Facts, step:
         _set_weight(platform, clients, facts, step, FULL_WEIGHT)
     if not problem:
         return replace(done, message="configured alone; its smoke test passed")
-    state = "It has its previous snippets again, and passes."
+    state = f"{'It was drained. ' if is_drained else ''}It has its previous snippets again, and passes."
     remedy = "The tier's next VMs were not changed. Correct custom/, then run: thems-jobs provision"
     if damage:
         state, remedy = f"{damage} It stays drained." if is_drained else damage, f"{remedy} --replace {machine.name}"

@@ -17,6 +17,7 @@ from thems_jobs.core.machines.capacity import compute_targets, count_serving, de
 from thems_jobs.core.machines.expiry import expiry_warnings
 from thems_jobs.core.machines.identity import describe_orphaned_vm, describe_unreachable_vm, format_destroy_command
 from thems_jobs.core.machines.idle import compute_retention_end
+from thems_jobs.core.machines.lifecycle import is_quarantined
 from thems_jobs.core.monitoring.shop import Health
 from thems_jobs.core.outcome import MachineRow, build_machine_rows
 from thems_jobs.core.plan import Plan
@@ -24,6 +25,7 @@ from thems_jobs.core.planners.health import list_unhealthy_nodes
 from thems_jobs.core.planners.warm_pool import compute_max_standby_s, is_usable
 from thems_jobs.core.record import Claim
 from thems_jobs.core.replication import SyncMarker
+from thems_jobs.core.roles import registry
 from thems_jobs.core.roles.balancer import NO_CERTIFICATE, BalancerFacts
 from thems_jobs.core.roles.database import reads
 from thems_jobs.core.roles.database.facts import DatabaseFacts
@@ -64,7 +66,7 @@ def build_status_json(
         "tiers": {
             name: _tier_json(platform, facts, name, target) for name, target in compute_targets(platform, facts).items()
         },
-        "machines": [_machine_json(facts, row) for row in build_machine_rows(facts)],
+        "machines": [_machine_json(platform, facts, row) for row in build_machine_rows(facts)],
         "kept": [_retained_json(platform, machine) for tier in platform.tiers for machine in facts.list_retained(tier)],
         "ready": {
             name: [machine.name for machine in facts.list_standby(name) if is_usable(platform, facts, machine)]
@@ -124,12 +126,12 @@ def _replica_json(marker: SyncMarker | str | None) -> dict[str, Any] | None:
     return {**asdict(marker), "at": humanize.format_iso(marker.at)} if marker else None
 
 
-def _machine_json(facts: Facts, row: MachineRow) -> dict[str, Any]:
+def _machine_json(platform: Platform, facts: Facts, row: MachineRow) -> dict[str, Any]:
     machine = facts.machines[row.name]
     return {
         **asdict(row),
         "vmid": machine.vmid,
-        "health": _health(facts, row),
+        "health": _health(platform, facts, row),
         "certified_until": humanize.format_iso(machine.certified_until) if machine.certified_until else None,
     }
 
@@ -197,13 +199,15 @@ def _release_json(facts: Facts) -> dict[str, Any] | None:
     return {"name": release, "machines": machines, "slow": list(warn_slow_machines(facts))}
 
 
-def _health(facts: Facts, row: MachineRow) -> str:
+def _health(platform: Platform, facts: Facts, row: MachineRow) -> str:
     machine = facts.machines[row.name]
     old = ", has an old password or key" if has_old_secrets(facts, machine) else ""
     if machine.clone and machine.clone != "cloning":
         return f"its clone failed: {machine.clone}"
     if not machine.exists:
         return "does not exist yet"
+    if row.weight == 0 and is_quarantined(facts, registry.compute_tier_usages(platform, facts)[machine.tier], machine):
+        return describe_problem(machine) or "quarantined"
     return describe_problem(machine) or f"{machine.health or 'reachable'}{old}"
 
 
@@ -233,7 +237,7 @@ def render_status(
     for column in (0, 3, 4):  # names and addresses get copied; a phase is one word
         table.columns[column].no_wrap = True
     for row in build_machine_rows(facts):
-        health = _health(facts, row)
+        health = _health(platform, facts, row)
         table.add_row(
             make_text(row.name, "bold"), str(facts.machines[row.name].vmid or "–"), make_text(row.node or "–"),
             make_text(row.address), make_text(row.phase, "" if row.phase == "serving" else "yellow"),

@@ -25,6 +25,10 @@ def order_tiers(platform: Platform, facts: Facts, uses: TierUsages, steps: Steps
         mine, before, needed = (steps.get(other, ()) for other in (name, tier.front, tier.needs))
         if tier.front:
             dependencies += _order_with_frontend(uses[tier.front], tier, before, mine)
+            # Serving VMs take turns within one batch. A second batch would change two at once.
+            serving = {machine.name for machine in facts.list_machines(name) if is_serving(machine)}
+            live = [step for step in mine if step.target in serving]
+            dependencies.append(Dependency(_keys(live, Action.CONVERGE), _keys(live, Action.UNDRAIN)))
         if tier.needs:
             serve, ready = _keys(mine, Action.ADD_BACKEND, Action.SERVE), _keys(needed, Action.SERVE)
             works = any(machine.health == "ok" for machine in facts.list_machines(tier.needs) if is_serving(machine))

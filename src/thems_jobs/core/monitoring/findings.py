@@ -42,7 +42,7 @@ OUTAGES = {
     "balancer": CANNOT_BROWSE, "web": CANNOT_BUY, "proxy": CANNOT_BUY, "database": CANNOT_BUY,
     "store": "Customers may miss pictures",
 }  # fmt: skip
-QUARANTINED = "is drained, because it failed its smoke test"
+QUARANTINED = "is quarantined, because it failed its smoke test"
 READ_LOG = "Read its log: thems-jobs logs --machine {name} --errors"
 # {Galera gate: (its part of the subject, the fact, the action)}. A cause comes before its consequences.
 GALERA = {
