@@ -21,7 +21,7 @@ HOOKS = {f"{when}-{job}" for when in ("pre", "post") for job in HOOKED_JOBS}
 
 
 def read_custom(platform: Platform) -> Custom:
-    """Return the customizations; none if the directory is missing. Raise UsageError with a sentence per mistake."""
+    """Return the customizations; none if `custom/` is missing. Raise UsageError with a sentence per mistake."""
     root = Path(platform.custom_folder)
     try:
         if problems := list(_find_problems(platform, root)):
@@ -47,6 +47,8 @@ def _list(folder: Path) -> list[Path]:
 
 def _find_problems(platform: Platform, root: Path) -> Iterator[str]:
     """Yield a sentence for each mistake. A file that nothing would read is one."""
+    if root.name != Platform.custom_folder and not root.exists():  # the next run would remove all snippets
+        yield f"custom_folder: {root} does not exist. Correct the key, or remove it."
     for folder in _list(root):
         if folder.name not in (*SERVICES, "roles", "hooks") or not folder.is_dir():
             yield f"{folder}: expected one of the directories {', '.join(SERVICES)}, roles and hooks."
@@ -100,8 +102,12 @@ def _find_yaml_mistake(content: bytes) -> str:
 def _check_hook(path: Path) -> Iterator[str]:
     if path.name not in HOOKS:
         yield f"{path}: expected pre-JOB or post-JOB, where JOB is one of {', '.join(HOOKED_JOBS)}."
+    elif not path.exists():
+        yield f"{path}: it links to {path.readlink()}, which does not exist."
     elif not (path.is_file() and os.access(path, os.X_OK)):
         yield f"{path}: expected an executable file. Run chmod +x on it, and commit that."
+    elif not path.read_bytes().startswith((b"#!", b"\x7fELF")):
+        yield f"{path}:1: expected a shebang, such as #!/bin/sh."
     elif re.match(rb"#!.*\r", path.read_bytes()):
         yield f"{path}:1: found Windows line endings, so its interpreter would not be found. Convert them."
 

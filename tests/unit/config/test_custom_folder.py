@@ -1,6 +1,7 @@
 """The directory `custom`: what is refused, and which tiers a change concerns."""
 
 import re
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -131,3 +132,20 @@ def test_every_job_that_changes_something_has_hooks() -> None:
     text = "".join(path.read_text() for path in (SOURCE / "jobs").glob("*.py"))
     assert set(re.findall(r'build_job\(\s*"([a-z-]+)"', text)) - {"galera-health"} == set(HOOKED_JOBS)
     assert all(f"`{job}`" in PAGE.read_text() for job in HOOKED_JOBS)
+
+
+def test_hooks_that_cannot_start_are_refused(tmp_path: Path) -> None:
+    hooks = tmp_path / "custom" / "hooks"
+    hooks.mkdir(parents=True)
+    (hooks / "post-scale").symlink_to("gone")
+    (hooks / "pre-scale").touch(0o755)
+    with pytest.raises(UsageError) as raised:
+        load(tmp_path, {})
+    link, script = raised.value.problems
+    assert "links to gone" in link
+    assert "expected a shebang" in script
+
+
+def test_a_mistyped_folder_does_not_remove_all_snippets(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match="costum does not exist"):
+        read_custom(replace(load(tmp_path, {}), custom_folder=str(tmp_path / "costum")))
