@@ -3,17 +3,32 @@
 import fcntl
 import os
 import shutil
+import signal
 import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
-from thems_jobs.clients.binaries import Binaries, BinaryUnavailable
+from thems_jobs.clients.binaries import BUILD_TIMEOUT_S, Binaries, BinaryUnavailable
 from thems_jobs.core.binaries import Binary
 
 FOLDER = Path(__file__).parents[2] / ".cache" / "go"
 
 
+@contextmanager
+def pause_timeout() -> Iterator[None]:
+    """Stop pytest-timeout's timer. A build falls on whichever test comes first, and has its own limit."""
+    left_s, _ = signal.setitimer(signal.ITIMER_REAL, 0)
+    try:
+        yield
+    finally:
+        if left_s:
+            signal.setitimer(signal.ITIMER_REAL, left_s)
+
+
+@pause_timeout()
 def built(source: str) -> Path:
     """Return the binary for MODULE/PATH@VERSION. Compile it on first use."""
     program, go = FOLDER / source.partition("@")[0].rpartition("/")[2], shutil.which("go")
@@ -24,12 +39,14 @@ def built(source: str) -> Path:
             if not go:
                 pytest.skip(f"there is no Go compiler to build {program.name} with")
             places = {"GOBIN": str(FOLDER), "GOPATH": str(FOLDER / "path"), "GOMODCACHE": str(FOLDER / "modules")}
-            done = subprocess.run([go, "install", "-modcacherw", source], env=os.environ | places, capture_output=True)
+            command = [go, "install", "-modcacherw", source]
+            done = subprocess.run(command, env=os.environ | places, capture_output=True, timeout=BUILD_TIMEOUT_S)
             if done.returncode:
                 pytest.skip(f"{program.name} cannot be built here: {done.stderr.decode()[-300:]}")
     return program
 
 
+@pause_timeout()
 def fetch_pinned(binary: Binary) -> Path:
     """Return a binary that the VMs run, from the product's cache. Build it on first use."""
     try:

@@ -111,6 +111,24 @@ def test_only_a_test_with_a_reason_is_retried(project: Path, marker: str, code: 
     assert output in done.stdout + done.stderr
 
 
+WAITS_FOR_A_BUILD = """
+import time
+from tests.support.go_programs import pause_timeout
+def test_slow_build():
+    with pause_timeout(): time.sleep(3)
+def test_hangs_after_the_build():
+    with pause_timeout(): pass
+    time.sleep(60)
+"""
+
+
+def test_a_go_build_does_not_count_towards_the_timeout(tmp_path: Path) -> None:
+    (tmp_path / "test_it.py").write_text(WAITS_FOR_A_BUILD)
+    output = run(*PYTEST, "--timeout=2", "-o", "timeout_func_only=true", cwd=tmp_path).stdout
+    assert "1 failed, 1 passed" in output
+    assert "FAILED test_it.py::test_hangs_after_the_build - Failed: Timeout" in output
+
+
 WITHOUT_PRIVILEGES = """
 import pytest
 @pytest.fixture(autouse=True)
