@@ -55,6 +55,15 @@ class LogStore:
             requests.post(url, some.encode(), headers=headers, timeout=60).raise_for_status()
         requests.get(f"{self.url}/internal/force_flush", timeout=60).raise_for_status()  # make them searchable
 
+    def await_on_disk(self, count: int) -> None:
+        """Wait until `count` entries are in files. A snapshot of VictoriaLogs 1.52 omits those that it is flushing."""
+
+        def count_on_disk() -> int:
+            metrics = requests.get(f"{self.url}/metrics", timeout=60).text
+            return sum(map(int, re.findall(r'vl_storage_rows\{type="storage/(?:small|big)"\} (\d+)', metrics)))
+
+        eventually(lambda: count_on_disk() == count, "VictoriaLogs does not flush", 60)
+
 
 @contextmanager
 def log_store(folder: Path, **settings: Any) -> Iterator[LogStore]:

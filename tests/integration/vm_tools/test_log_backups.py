@@ -58,6 +58,7 @@ def test_a_backup_is_merged_with_existing_entries(tmp_path: Path) -> None:
     new.mkdir()
     with log_store(old, monitor_retention_days=3650) as store:
         store.take(lines, "shop-web-1")
+        store.await_on_disk(len(lines))
         copy = thems_logs(old, store, "save")
         assert copy.returncode == 0, copy.stderr
         assert json.loads(copy.stderr)["member"] == os.uname().nodename
