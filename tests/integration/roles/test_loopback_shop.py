@@ -428,7 +428,9 @@ def test_a_photo_with_ten_sizes_is_sent_once_and_never_read_back(shop: LoopbackS
         original, sizes = json.loads(shop.php(PHOTO))
     shop.configure(uploads=None)
     assert (original, sizes >= 10) == ("hat.jpg", True)
-    assert len(asked) <= 17, asked
+    uploads = {one for one in asked if one.startswith("PUT")}
+    assert len(uploads) == sizes + 2, "the original, its scaled copy, and each size; WooCommerce adds three"
+    assert len(asked) - len(uploads) <= (7 if WOOCOMMERCE else 5), "\n".join(asked)  # the search for a free name
     assert [one for one in asked if one.startswith("GET") and one.endswith(original)] == []
 
 
@@ -612,6 +614,7 @@ def test_maintenance_mode_stops_customers_but_not_staff_or_notifications(
     plugin = shop.release / "wp-content" / "mu-plugins" / "gateway.php"
     plugin.write_text("""<?php
         add_action('parse_request', fn() => ($_GET['wc-api'] ?? '') === 'bank' && exit('paid'));
+        add_action('woocommerce_api_bank', fn() => exit('paid'));
         add_action('rest_api_init', fn() => register_rest_route('bank/v1', '/notifications/(?P<id>\\d+)', [
             'methods' => 'POST', 'callback' => fn() => 'paid', 'permission_callback' => '__return_true']));""")
     ask, settings = partial(shop.ask, visitor="8.8.4.4"), {"vip": "127.0.0.1", "port": shop.port, "tls": False}
@@ -623,8 +626,10 @@ def test_maintenance_mode_stops_customers_but_not_staff_or_notifications(
         assert set_maintenance(shop, True) == since > 0
         page = ask("/never-cached/")
         assert (page.status_code, page.headers["Retry-After"]) == (503, "300")
-        for path in ("/?s=hat", "/?wc-api=unknown", "/?rest_route=/wp/v2/posts", "/wp-admin/admin-ajax.php?action=x"):
+        for path in ("/?s=hat", "/?rest_route=/wp/v2/posts", "/wp-admin/admin-ajax.php?action=x"):
             assert ask(path).status_code == 503, path
+        unknown = ask("/?wc-api=unknown")  # WooCommerce refuses it before there is a page
+        assert (unknown.status_code, unknown.text) == (400, "-1") if WOOCOMMERCE else unknown.status_code == 503
         for headers in (buyer, {"User-Agent": "thems-jobs"}):
             assert ask("/?s=hat", headers=headers).status_code == 503, headers
         assert ask("/?s=hat", headers=staff).status_code == ask("/wp-login.php").status_code == 200

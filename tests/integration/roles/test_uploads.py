@@ -170,7 +170,8 @@ def test_plugins_that_lock_a_file_lose_nothing(endpoint: str, tmp_path: Path) ->
         ThreadPoolExecutor(4) as pool,
     ):
         assert all(pool.map(machine.php, [count] * 4))
-    assert login(endpoint, "thems").stat_object("uploads", "count.txt").size == 100
+    with machine_with_uploads(tmp_path / "other", f"http://{endpoint}") as other:
+        assert other.php("return file_get_contents(UPLOADS . '/count.txt');") == "|" * 100
 
 
 def test_closing_a_deleted_file_does_not_drop_its_successor(machines: tuple[Machine, Machine]) -> None:
