@@ -116,11 +116,21 @@ class Custom:
 
 def find_protected(service: str, text: str) -> Iterator[tuple[int, str]]:
     """Yield (line number, sentence) for each line of a snippet that changes a setting on which safety depends."""
-    for number, line in enumerate(map(str.strip, text.splitlines()), 1):
+    for number, line in _split_directives(service, text):
         for pattern, reason in SERVICES[service].protected.items():
             if re.match(pattern, line, re.IGNORECASE):
                 yield number, f"{line[:60]!r} is not allowed: {reason}."
                 break
+
+
+def _split_directives(service: str, text: str) -> Iterator[tuple[int, str]]:
+    """Yield (number of its first line, directive). Only Apache continues a line that ends in a backslash."""
+    lines = enumerate(text.splitlines(), 1)
+    for number, first in lines:
+        directive = first
+        while service == "apache" and directive.endswith("\\") and (following := next(lines, None)):
+            directive = directive[:-1] + following[1]
+        yield number, directive.strip()
 
 
 def add_to_plan(platform: Platform, custom: Custom, job: str, plan: Plan, facts: Facts) -> Plan:

@@ -52,6 +52,8 @@ def load(folder: Path, files: dict[str, str]) -> Platform:
         ("mysql/a.cnf", "[mysqld]\nlower_case_table_names = 1", "must match the existing data"),
         ("apache/a.conf", "ErrorLog /dev/null", "watch the error log"),
         ("apache/a.conf", 'Header always set Cache-Control "public"', "one customer's page"),
+        ("apache/a.conf", "Header set \\\n A b\nHeader set \\\n Cache-Control private", "a.conf:3"),
+        ("php/a.ini", "; a comment \\\nlog_errors = On", "a.ini:2"),
         ("haproxy/a.cfg", "http-response set-header cache-control public", "one customer's page"),
         ("php/a.ini", "extension_dir = /opt", "outside a release"),
         (ROLE, "- name: !unsafe a\n- name: a: b", "main.yml:2: invalid YAML: mapping values"),
