@@ -170,10 +170,17 @@ def test_a_maintenance_window_opens_before_the_work_and_closes_with_the_run(site
 
 
 def test_the_maintenance_window_of_a_killed_run_expires(site: Site) -> None:
+    (host,) = site.zabbix.ask("host.get", output=["hostid"], filter={"host": "pretend-web-2"})
+
+    def kill_before_the_work(method: str, parameters: Any) -> None:
+        if method.startswith("maintenance.") and "hosts" in parameters and host in parameters["hosts"]:
+            run.kill()
+
+    site.asked = kill_before_the_work
     run = site.start("provision", "--replace", "pretend-web-2", "--yes")
+    output, _ = run.communicate(timeout=120)
+    assert run.returncode == -signal.SIGKILL, output
     eventually(lambda: site.announced.get("pretend-web-2"), "no maintenance window opens", 60)
-    run.send_signal(signal.SIGKILL)
-    run.communicate()
     assert time.time() < site.announced["pretend-web-2"] <= time.time() + 360
 
 
