@@ -17,7 +17,7 @@ from thems_jobs.core.roles.database.members import list_database_machines
 from thems_jobs.core.roles.database.replay import Content, Route, Target
 from thems_jobs.core.roles.database.restore import UNREADABLE_REMEDY
 from thems_jobs.core.schema.platform import Platform
-from thems_jobs.errors import Refused, StepFailed, ThemsError
+from thems_jobs.errors import Refused, StepFailed, ThemsError, Unreachable
 from thems_jobs.ops.clients import Clients
 
 log = logging.getLogger(__name__)
@@ -118,9 +118,11 @@ def _fetch_status(platform: Platform, clients: Clients, facts: Facts) -> Archive
         checked = archive.find_checked_backup(present)
         since = archive.compute_listing_start(checked.positions[0], checked) if checked else 0.0
 
-        def fetch(member: Machine) -> tuple[list[Segment], str]:
+        def fetch(member: Machine) -> tuple[list[Segment], str | Unknown]:
             try:
                 return clients.binlogs.fetch_spool(member.name, member.address, since)
+            except Unreachable as error:
+                return [], Unknown(error.detail.rstrip("."))
             except ThemsError as error:
                 return [], error.detail.rstrip(".")
 

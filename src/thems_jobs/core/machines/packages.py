@@ -1,7 +1,7 @@
 """A VM's Debian packages: the installed ones, pending upgrades, and those of its template."""
 
 import hashlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from thems_jobs.core.facts import Unknown
@@ -57,11 +57,12 @@ class TemplatePackages:
     build: str = ""
 
 
-def find_security_updates(machines: Iterable[Packages | Unknown], now: float) -> dict[str, float] | Unknown:
+def find_security_updates(machines: Sequence[Packages | Unknown], now: float) -> dict[str, float] | Unknown:
     """Return the security updates pending on any of the VMs: by package, since when. Unknown without a fresh index."""
     fresh = [m for m in machines if isinstance(m, Packages) and m.refreshed_at > now - STALE_INDEX_S]
     if not fresh:
-        return Unknown("no VM has refreshed its APT index in the last two days")
+        errors = (m for m in machines if isinstance(m, Unknown))
+        return next(errors, Unknown("no VM has refreshed its APT index in the last two days"))
     found: dict[str, float] = {}
     for packages in fresh:
         for name, update in packages.pending.items():

@@ -35,5 +35,6 @@ def test_a_security_update_is_pending_since_the_first_vm_saw_it() -> None:
 def test_stale_package_lists_give_an_unknown_result() -> None:
     old = machine(100, refreshed_at=NOW - 3 * 86400)
     stale = Unknown("no VM has refreshed its APT index in the last two days")
-    assert find_security_updates([old, Unknown("it does not respond")], NOW) == stale
+    assert find_security_updates([old], NOW) == stale
+    assert find_security_updates([old, silent := Unknown("it does not respond")], NOW) == silent
     assert find_security_updates([old, machine()], NOW) == {}

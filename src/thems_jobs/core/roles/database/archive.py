@@ -63,7 +63,7 @@ class ArchiveStatus:
 
     windows: tuple[Window, ...] = ()  # oldest first, including segments that only the members have
     archived_until: float = 0.0  # the end of the last window if all members were lost
-    problems: Mapping[str, str] = field(default_factory=dict)  # by member: why it does not archive
+    problems: Mapping[str, str | Unknown] = field(default_factory=dict)  # by member: why it does not archive
 
 
 @dataclass(frozen=True)
@@ -144,7 +144,10 @@ def find_checked_backup(backups: Sequence[Backup]) -> Backup | None:
 
 
 def build_status(
-    backups: Sequence[Backup], archived: Sequence[Segment], spooled: Sequence[Segment], problems: Mapping[str, str]
+    backups: Sequence[Backup],
+    archived: Sequence[Segment],
+    spooled: Sequence[Segment],
+    problems: Mapping[str, str | Unknown],
 ) -> ArchiveStatus:
     """Return the recovery point. `backups` are newest first; the segments are those since `find_checked_backup`."""
     windows, safe = list_windows(backups, [*archived, *spooled]), list_windows(backups, archived)
@@ -168,6 +171,9 @@ def find_problems(platform: Platform, status: ArchiveStatus, now: float) -> dict
     found, zone = dict[str, tuple[str, str]](), platform.time_zone
     for name, problem in status.problems.items():
         action = f"Read its log: thems-jobs logs --machine {name} --errors"
+        if isinstance(problem, Unknown):
+            found[name] = (f"the binlog archiver on {name} could not be checked: {problem.reason}", action)
+            continue
         if "restarts" in problem or "installed" in problem:
             action = f"Run thems-jobs provision {'--replace ' + name if 'restarts' in problem else ''}".strip()
         found[name] = (f"{name} archives no transactions: {problem}", action)

@@ -13,6 +13,7 @@ from tests.support.sample_binlogs import AT, START, build_deletion, build_transa
 from tests.support.sample_clusters import UUID
 from tests.support.sample_database_tier import PLATFORM
 from tests.support.sampling import count_examples
+from thems_jobs.core.facts import Unknown
 from thems_jobs.core.roles.database import archive, replay
 from thems_jobs.core.roles.database.archive import ArchiveStatus, Segment, Window
 from thems_jobs.core.roles.database.binlog import Transaction, split_transactions
@@ -279,6 +280,12 @@ def test_each_problem_of_the_archive_has_an_action(status: ArchiveStatus, subjec
     found = archive.find_problems(PLATFORM, status, AT)
     assert [*found] == [subject]
     assert action in found[subject][1]
+
+
+def test_an_unreachable_member_is_not_said_to_have_stopped_archiving() -> None:
+    status = ArchiveStatus((Window(0, AT),), AT, {"db": Unknown("ssh: connection lost")})
+    fact, _ = archive.find_problems(PLATFORM, status, AT)["db"]
+    assert fact == "the binlog archiver on db could not be checked: ssh: connection lost"
 
 
 def test_an_old_gap_and_the_wait_for_the_next_collection_are_no_problems() -> None:
