@@ -101,6 +101,21 @@ def test_a_new_certificate_is_loaded_without_a_restart(cluster: DatabaseCluster)
     assert cluster.does(member, STARTED) == started
 
 
+def test_a_new_version_of_the_role_causes_no_failover(cluster: DatabaseCluster) -> None:
+    """On a busy VM, clustercheck can take longer to start than the proxies wait."""
+    writer, slow = cluster.members[0], "/run/systemd/system/clustercheck.service.d"
+    cluster.does(writer, f"mkdir {slow} && printf '[Service]\\nExecStartPre=sleep 4\\n' > {slow}/slow.conf")
+    cluster.does(writer, "echo | tee -a /usr/local/sbin/clustercheck /etc/systemd/system/thems-binlog.service")
+    cluster.does(writer, "echo earlier > /etc/thems-baked")
+    try:
+        with cluster.connect() as connection:
+            cluster.converge("db", [writer])
+            eventually(lambda: "well" in cluster.check(writer), "clustercheck does not respond", NOTICED_S)
+            connection.ping(reconnect=False)
+    finally:
+        cluster.does(writer, f"rm -r {slow} && systemctl daemon-reload")
+
+
 def test_the_jobs_account_can_do_what_the_jobs_do_and_no_more(cluster: DatabaseCluster) -> None:
     with cluster.connect(cluster.members[2].address, "thems") as connection, connection.cursor() as cursor:
         cursor.execute("SHOW GLOBAL STATUS LIKE 'wsrep_local_state'")

@@ -63,4 +63,7 @@ def take_over(terminal: Terminal, shop: DatabaseShop) -> None:
 
 
 def test_a_running_platform_is_taken_over_without_a_failed_request(earlier: EarlierPlatform) -> None:
-    take_over(earlier.terminal, earlier.shop)
+    try:
+        take_over(earlier.terminal, earlier.shop)
+    finally:  # the reason for a failed request would go with the lab
+        print(earlier.terminal.run("thems-jobs logs --errors --limit 1000", exit_code=None))

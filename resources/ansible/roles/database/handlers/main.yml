@@ -1,3 +1,7 @@
+- name: Reload the database's units
+  ansible.builtin.systemd_service:
+    daemon_reload: true
+
 - name: Restart clustercheck
   ansible.builtin.systemd_service:
     name: clustercheck.service

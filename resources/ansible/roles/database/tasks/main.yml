@@ -52,6 +52,7 @@
   loop_control:
     label: "{{ item.path }}"
 
+# clustercheck keeps its old version until the next boot. On a busy writer, its restart would cause a failover.
 - name: Install thems-galera, the binlog archiver and the Galera health endpoint
   ansible.builtin.copy:
     src: "{{ item }}"
@@ -61,7 +62,7 @@
     - "{{ thems_programs }}/thems-galera"
     - "{{ thems_programs }}/thems-binlog"
     - "{{ thems_programs }}/clustercheck"
-  notify: [Restart clustercheck, Restart the binlog archiver]
+  notify: Restart the binlog archiver
 
 - name: Install the SST wrapper that skips the donor's delay
   ansible.builtin.copy:
@@ -80,10 +81,6 @@
       dest: "{{ database_parts.config_files }}70-thems.cnf"
     - src: unit.conf.j2
       dest: /etc/systemd/system/{{ database_parts.unit }}.service.d/thems.conf
-    - src: clustercheck.socket.j2
-      dest: /etc/systemd/system/clustercheck.socket
-    - src: clustercheck.service.j2
-      dest: /etc/systemd/system/clustercheck.service
     - src: thems-binlog.service.j2
       dest: /etc/systemd/system/thems-binlog.service
     - src: thems-buffer-pool-dump.service.j2
@@ -92,6 +89,14 @@
       dest: /etc/systemd/system/thems-buffer-pool-dump.timer
   loop_control:
     label: "{{ item.dest }}"
+  notify: Reload the database's units
+
+- name: Configure the Galera health endpoint
+  ansible.builtin.template:
+    src: "{{ item }}.j2"
+    dest: /etc/systemd/system/{{ item }}
+    mode: "0644"
+  loop: [clustercheck.socket, clustercheck.service]
   notify: Restart clustercheck
 
 # Also after the last snippet was removed, to reset its variables.

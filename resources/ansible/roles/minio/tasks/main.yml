@@ -32,6 +32,7 @@
       owner: thems-store
 
 # Each binary has its own name. A node that crashes restarts with the one that its peers run.
+# The health check keeps its old version until the next boot. A restart would mark all nodes down at once.
 - name: Install MinIO and thems-store
   ansible.builtin.copy:
     src: "{{ item.src }}"
@@ -44,7 +45,6 @@
       dest: /usr/local/sbin/thems-store
   loop_control:
     label: "{{ item.dest }}"
-  notify: Restart the health check
 
 - name: Install the units
   ansible.builtin.template:
