@@ -104,6 +104,9 @@ def test_a_new_certificate_is_loaded_without_a_restart(cluster: DatabaseCluster)
 def test_a_new_version_of_the_role_causes_no_failover(cluster: DatabaseCluster) -> None:
     """On a busy VM, clustercheck can take longer to start than the proxies wait."""
     writer, slow = cluster.members[0], "/run/systemd/system/clustercheck.service.d"
+    cluster.does(writer, "echo earlier > /etc/thems-baked")
+    cluster.converge("db", [writer])  # this fixture has other peers than its template, which changes the unit
+    eventually(lambda: all(view["writer"] == writer.name for view in cluster.views()), "another writer", NOTICED_S)
     cluster.does(writer, f"mkdir {slow} && printf '[Service]\\nExecStartPre=sleep 4\\n' > {slow}/slow.conf")
     cluster.does(writer, "echo | tee -a /usr/local/sbin/clustercheck /etc/systemd/system/thems-binlog.service")
     cluster.does(writer, "echo earlier > /etc/thems-baked")
