@@ -113,7 +113,7 @@ def test_a_new_version_of_the_role_causes_no_failover(cluster: DatabaseCluster) 
     try:
         with cluster.connect() as connection:
             cluster.converge("db", [writer])
-            eventually(lambda: "well" in cluster.check(writer), "clustercheck does not respond", NOTICED_S)
+            eventually(lambda: cluster.synced(writer), "clustercheck does not respond", NOTICED_S)
             connection.ping(reconnect=False)
     finally:
         cluster.does(writer, f"rm -r {slow} && systemctl daemon-reload")
