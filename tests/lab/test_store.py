@@ -206,6 +206,8 @@ def test_each_upload_is_kept_while_a_vm_of_the_store_dies(store: StoreShop, tmp_
                 end.touch()
                 took = {name: seconds for future in uploads for name, seconds in future.result(110).items()}
             print(f"{dead.name} died: {len(took)} uploads, the longest took {max(map(float, took.values()))} s")
+            # A request that only reads does not wait for the failover.
+            eventually(lambda: other.php("return @scandir(UPLOADS . '/2026/12');"), "listings still stall", BACK_S)
             for name in took:
                 who, _, number = name.removesuffix(".zip").rpartition("-")
                 assert other.php(SAME.format(who=who, number=number, name=name)), name

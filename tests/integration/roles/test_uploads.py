@@ -1,5 +1,6 @@
 """The uploads mount with real PHP and S3: plugins see an ordinary directory shared by all web servers."""
 
+import io
 import os
 import re
 import socket
@@ -363,6 +364,34 @@ def test_a_delayed_write_does_not_overwrite_a_newer_one(endpoint: str, tmp_path:
             machine.php(f"return file_put_contents(UPLOADS . '/steps.txt', '{content}');")
         time.sleep(max(0.0, held[0] + 10 - time.monotonic()))
         assert machine.php("return file_get_contents(UPLOADS . '/steps.txt');") == "two"
+
+
+@pytest.mark.parametrize(
+    ("before", "waits"),
+    [
+        pytest.param("", False, id="page"),
+        pytest.param("scandir($prefix);", True, id="media upload"),
+        pytest.param("scandir($prefix); rmdir($prefix);", False, id="page after an upload"),
+        pytest.param("file_put_contents(UPLOADS . '/2026/12/first.zip', 'hat');", True, id="plugin that writes"),
+    ],
+)
+def test_only_uploads_wait_for_a_stalled_listing(
+    endpoint: str, tmp_path: Path, capfd: pytest.CaptureFixture[str], before: str, waits: bool
+) -> None:
+    """After a node has died, SeaweedFS 4.48 can stall listings on the other nodes for 20 s."""
+    login(endpoint, "shop").put_object("uploads", "2026/12/stalled.zip", io.BytesIO(b"hat"), 3)
+    asked_at = list[float]()
+
+    def goes_on(_passed: int, data: bytes, _client: socket.socket) -> bool:
+        if b"stalled" in data:
+            asked_at.append(time.monotonic())
+            time.sleep(max(0.0, asked_at[0] + 10 - time.monotonic()))
+        return True
+
+    with way_to(endpoint, goes_on) as place, machine_with_uploads(tmp_path / "web", f"http://{place}") as machine:
+        code = f"$prefix = UPLOADS . '/2026/12/.prefix=hat'; {before}"
+        assert machine.php(f"{code} return file_exists(UPLOADS . '/2026/12/stalled.zip');") is waits
+    assert ("GET in the bucket uploads failed" in capfd.readouterr().err) is not waits
 
 
 def test_no_page_hangs_while_object_storage_is_down(tmp_path: Path) -> None:

@@ -33,7 +33,7 @@ from thems_vm.web.uploads.names import (
     get_type,
     is_denied,
 )
-from thems_vm.web.uploads.s3 import Store, Unavailable
+from thems_vm.web.uploads.s3 import Response, Store, Unavailable
 
 # Metadata cache TTLs: a file is cached per PHP request, a directory for all. Missing names are not cached, except in
 # a BY_PREFIX listing.
@@ -83,7 +83,19 @@ class Buckets:
         self.listings: dict[tuple[int, str], tuple[float, dict[str, Entry]]] = {}
         self.rules: dict[str, tuple[float, str]] = {}  # .htaccess files and PUBLIC_LIST, by key
         self.writes = 0  # a lookup that overlaps a write may be stale, and is not cached
+        self.uploaders: dict[int, float] = {}  # by PID: until when the process counts as uploading
         self.guard = threading.Lock()
+
+    def read(self, method: str, bucket: str, key: str = "", **options: Any) -> Response:
+        """Send a GET or HEAD request. An upload waits for a failover; a page does not."""
+        is_uploading = time.monotonic() < self.uploaders.get(get_caller_pid(), 0)
+        return self.store.request(method, bucket, key, is_uploading=is_uploading, **options)
+
+    def mark_uploader(self) -> None:
+        now = time.monotonic()
+        with self.guard:
+            self.uploaders = {pid: until for pid, until in self.uploaders.items() if now < until}
+            self.uploaders[get_caller_pid()] = now + LISTING_S
 
     def choose_bucket(self, key: str) -> str:
         """Return the bucket in which a new file belongs."""
@@ -114,7 +126,7 @@ class Buckets:
     def read_rules(self, key: str, max_age_s: float = FOLDER_S) -> str:
         at, rules = self.rules.get(key, (-max_age_s, ""))
         if time.monotonic() > at + max_age_s:
-            status, _, body = self.store.request("GET", self.private, key)
+            status, _, body = self.read("GET", self.private, key)
             if status not in (200, 404):
                 raise Unavailable  # unreadable rules must not make a file public
             rules = body.decode(errors="replace") if status == 200 else ""
@@ -171,6 +183,7 @@ class Buckets:
 
     def list_prefix(self, stem: str) -> dict[str, Entry]:
         """Return the files whose keys begin with `stem`, and cache them for the calling PHP request."""
+        self.mark_uploader()
         files, now = self.list_all(self.list_buckets(stem)[0], stem)[0], time.monotonic()
         self.listings = {name: one for name, one in list(self.listings.items()) if now < one[0] + LISTING_S}
         self.listings[get_caller_pid(), stem] = (now, files)
@@ -186,7 +199,9 @@ class Buckets:
         return None
 
     def drop_listings(self) -> None:
-        """Forget the listings of the calling request, which is ending."""
+        """Forget the listings of the calling request, which is ending. The worker's next request may be a page."""
+        with self.guard:
+            self.uploaders.pop(get_caller_pid(), None)
         self.listings = {name: one for name, one in list(self.listings.items()) if name[0] != get_caller_pid()}
 
     def lookup_in(self, bucket: str, key: str) -> Entry | None:
@@ -200,7 +215,7 @@ class Buckets:
             return Entry(folder=True)
         if not more:
             return None
-        status, received, _ = self.store.request("HEAD", bucket, key)
+        status, received, _ = self.read("HEAD", bucket, key)
         if status == 200:
             since = time.mktime(time.strptime(received["last-modified"], "%a, %d %b %Y %H:%M:%S %Z")) - time.timezone
             return Entry(bucket, int(received["content-length"]), since, received["etag"])
@@ -210,7 +225,7 @@ class Buckets:
     def list_page(self, bucket: str, prefix: str, **more: str) -> tuple[dict[str, Entry], set[str], str]:
         """Return one ListObjectsV2 page: (files by key, directories, continuation token or "" at the end)."""
         query = {"list-type": "2", "delimiter": "/", "encoding-type": "url", "prefix": prefix, **more}
-        status, _, body = self.store.request("GET", bucket, query=query)
+        status, _, body = self.read("GET", bucket, query=query)
         if status != 200:
             raise Unavailable
         found = ET.fromstring(re.sub(rb' xmlns="[^"]*"', b"", body, count=1))  # noqa: S314 - trusted source
@@ -268,6 +283,7 @@ class Buckets:
             raise FuseOSError(errno.EEXIST)
         if status != 200:
             raise FuseOSError(errno.EACCES)
+        self.mark_uploader()
         with self.guard:
             self.writes += 1
             self.update_cache(key, Entry(bucket, size, time.time(), received.get("etag", "")))

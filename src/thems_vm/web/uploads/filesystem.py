@@ -110,7 +110,7 @@ class Uploads(Operations):  # type: ignore[misc]
     def download(self, bucket: str, key: str, content: Content) -> None:
         """Replace a content with the stored object. Open handles read the old one until the new one is complete."""
         file = open_temporary_file()
-        status, received, _ = self.buckets.store.request("GET", bucket, key, into=file)
+        status, received, _ = self.buckets.read("GET", bucket, key, into=file)
         if status != 200:
             raise FuseOSError(errno.ENOENT)
         content.file, content.etag = file, received.get("etag", "")

@@ -51,8 +51,9 @@ class Store:
         self.host, self.region = host or self.address, region or "us-east-1"
         self.secret = self.read_secrets()[0]
         self.local = threading.local()
-        # When a storage node dies, writes block for up to 45 s. A PHP request may take 110 s.
-        self.for_reads, self.for_writes = Timeouts(5.0, 1.5), Timeouts(60.0, 5.0)
+        # When a storage node dies, writes block for up to 45 s, and listings for 20 s (SeaweedFS 4.48).
+        # A PHP request may take 110 s.
+        self.for_pages, self.for_uploads = Timeouts(5.0, 1.5), Timeouts(60.0, 5.0)
         # By path: writes that timed out and were retried on another node, but may still complete.
         self.late: dict[str, list[threading.Thread]] = {}
 
@@ -64,15 +65,20 @@ class Store:
     def request(
         self, method: str, bucket: str, key: str = "", query: Mapping[str, str] | None = None,
         headers: Mapping[str, str] | None = None, body: IO[bytes] | None = None, into: IO[bytes] | None = None,
+        is_uploading: bool = False,
     ) -> Response:  # fmt: skip
-        """Send a request with retries; the body goes to the file `into` if given. Raise Unavailable on timeout."""
-        timeouts = self.for_reads if method in ("GET", "HEAD") else self.for_writes
+        """Send a request with retries; the body goes to the file `into` if given. Raise Unavailable on timeout.
+
+        If the caller `is_uploading`, a read waits as long as a write.
+        """
+        is_write = method not in ("GET", "HEAD")
+        timeouts = self.for_uploads if is_write or is_uploading else self.for_pages
         if time.monotonic() < timeouts.fail_until:
             raise Unavailable
         attempt_s, pause_s, reached_at = timeouts.attempt_s, 0.1, time.monotonic()
         deadline = reached_at + (attempt_s if timeouts.fail_until else timeouts.total_s)
         arguments = (method, path := f"/{bucket}/{key}".rstrip("/"), query or {}, headers or {}, body, into)
-        if timeouts is self.for_writes:
+        if is_write:
             for earlier in self.late.pop(path, []):  # it could otherwise overwrite this write
                 earlier.join(max(0.0, deadline - time.monotonic()))
         while True:
@@ -86,12 +92,13 @@ class Store:
                 # During secret rotation, storage nodes may briefly accept different secrets.
                 changing = reply[0] == 403 and len(set(self.read_secrets())) > 1
                 if reply[0] < 500 and not changing:
-                    timeouts.fail_until = 0.0
+                    if not is_uploading:  # its read does not prove that writes work again
+                        timeouts.fail_until = 0.0
                     return reply
                 reachable = "x-amz-request-id" in reply[1] and not changing  # else a load balancer responded
             except TimeoutError:
                 attempt_s = min(2 * attempt_s, max(1.0, deadline - time.monotonic()))  # the node may just be slow
-                if timeouts is self.for_writes and self.local.is_sent:
+                if is_write and self.local.is_sent:
                     self.detach(path)
                 self.disconnect()
             except (OSError, http.client.HTTPException):
@@ -100,6 +107,7 @@ class Store:
             reached_at = now if reachable else reached_at
             if now + pause_s > min(deadline, reached_at + UNREACHABLE_S):
                 timeouts.fail_until = now + FAIL_FAST_S
+                print(f"{method} in the bucket {bucket} failed: {self.address} is unavailable", flush=True)
                 raise Unavailable
             time.sleep(pause_s)
             pause_s = min(2 * pause_s, 2.0)
@@ -110,7 +118,7 @@ class Store:
 
         def wait() -> None:
             with suppress(OSError, http.client.HTTPException):
-                connection.sock.settimeout(self.for_writes.total_s)
+                connection.sock.settimeout(self.for_uploads.total_s)
                 connection.getresponse()
             connection.close()
 
