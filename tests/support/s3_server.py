@@ -131,9 +131,10 @@ def run_seaweedfs(folder: Path) -> Iterator[str]:
     weed, users = fetch_pinned(binaries.WEED) if WEED == "pinned" else WEED, folder / "s3.json"
     write_users(users)
     master, volume, filer, s3 = ports()
+    # Each bucket takes volumes of its own. With none left, every write to a new bucket gets HTTP 500.
     command = [
         str(weed), "-logtostderr", "server", f"-dir={folder}", "-ip=127.0.0.1",
-        f"-master.port={master}", f"-volume.port={volume}", "-volume.max=30", "-master.volumeSizeLimitMB=16",
+        f"-master.port={master}", f"-volume.port={volume}", "-volume.max=500", "-master.volumeSizeLimitMB=16",
         "-filer", f"-filer.port={filer}", "-s3", f"-s3.port={s3}", f"-s3.config={users}", "-s3.port.iceberg=0",
         "-s3.port.lance=0", "-s3.allowDeleteBucketNotEmpty=false", "-master.telemetry=false",
     ]  # fmt: skip
