@@ -18,7 +18,10 @@ ROLE = resources.find_resource("ansible", "roles", "web")
 PROGRAM = find_program("thems-release")
 FPM = next(iter(sorted(Path("/usr/sbin").glob("php-fpm*"))), Path("php-fpm"))
 PAGE = b"<?php echo 'a shop';"
-# The configuration of one PHP-FPM instance. As in the role, idle workers exit.
+# On a VM, the probes of thems-heal keep the live pool in use. Without them, PHP-FPM 8.2 sometimes leaves a request
+# waiting.
+KEEP_WORKERS = "pm.process_idle_timeout = 1d"
+# The configuration of one PHP-FPM instance.
 POOL = """
 [global]
 pid = {home}/shop-${{THEMS_PHP}}.pid
@@ -27,6 +30,7 @@ error_log = {home}/fpm.log
 {user}
 listen = {home}/shop-${{THEMS_PHP}}.sock
 pm = ondemand
+{keep_workers}
 pm.max_children = 2
 env[THEMS_SITE] = {home}/settings.json
 {paths}
@@ -67,7 +71,9 @@ class WebMachine:
             (self.shop / f"{link}.sock").symlink_to(home / f"shop-{number}.sock")
         self.home, user = home, "user = root" if os.geteuid() == 0 else ""
         settings = " ".join(f"-d {name}={value}" for name, value in SETTINGS)
-        (home / "fpm.conf").write_text(POOL.format(home=home, user=user, paths="\n".join(PATHS if knows_paths else [])))
+        (home / "fpm.conf").write_text(
+            POOL.format(keep_workers=KEEP_WORKERS, home=home, user=user, paths="\n".join(PATHS if knows_paths else []))
+        )
         (home / "systemctl").write_text(SYSTEMCTL.format(home=home, fpm=FPM, settings=settings))
         (home / "systemctl").chmod(0o755)
         for number in "12":

@@ -12,7 +12,7 @@ import requests
 
 from tests.support.balancer_lab import ROLES, render, role_defaults
 from tests.support.ports import free_port
-from tests.support.release_machine import guard_in
+from tests.support.release_machine import KEEP_WORKERS, guard_in
 from tests.support.waiting import eventually
 
 # The modules that Debian's apache2 enables by default, and those that the role adds.
@@ -25,6 +25,7 @@ ServerRoot {home}
 PidFile {home}/apache.pid
 Mutex file:{home}
 TypesConfig /etc/mime.types
+Timeout 300
 <Directory />
     AllowOverride None
     Require all denied
@@ -78,6 +79,7 @@ class WebLab:
     def _write_php(self) -> None:
         _, of, pool = self._moved(render("web", "pool.conf.j2", self.variables)).partition("[shop]")
         pool = (of + pool).replace("shop-${THEMS_PHP}.sock", "shop.sock")
+        pool = re.sub(r"(?m)^pm\.process_idle_timeout = .*", KEEP_WORKERS, pool)
         pool = f"env[THEMS_SITE] = {self.home}/settings.json\n".join((pool, ""))
         pool += pool.replace("[shop]", "[health]").replace("shop.sock", "health.sock")
         for setting in ("user", "group", "listen.owner", "listen.group"):
