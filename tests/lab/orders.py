@@ -40,9 +40,9 @@ def connect(layout: LabLayout, address: str = ADDRESS, user: str = "shop") -> "p
         )  # fmt: skip
 
 
-def find_writer(layout: LabLayout) -> str:
+def find_writer(layout: LabLayout, vip: str = ADDRESS) -> str:
     """Return the name of the member that a new session through the VIP reaches."""
-    with connect(layout) as connection, connection.cursor() as cursor:
+    with connect(layout, vip) as connection, connection.cursor() as cursor:
         cursor.execute("SELECT @@wsrep_node_name")
         return str(cursor.fetchall()[0][0])
 

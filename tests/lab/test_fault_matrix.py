@@ -15,17 +15,16 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-import yaml
 
+from tests.lab.database_shop import DatabaseShop
 from tests.lab.fault_matrix import CELLS, CUT_OFF, DISK_FULL, FROZEN, Cell, Outage, Result, shopping, write_row
-from tests.lab.monitored_shop import GRAVE, WatchedShop, watched
+from tests.lab.monitored_shop import GRAVE, WatchedShop
 from tests.lab.orders import find_writer
-from tests.lab.real_lab import a_lab, connect, run_lab
+from tests.lab.real_lab import run_lab
 from tests.lab.shop import Vm
 from tests.support.waiting import eventually
-from tests.support.woocommerce import WOOCOMMERCE
+from thems_jobs.config.platform_file import read_platform
 from thems_jobs.lab import full_disk
-from thems_jobs.lab.layout import LabLayout
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3000)]
 
@@ -39,17 +38,8 @@ HIGH = 4  # Zabbix's severity
 
 
 @pytest.fixture(scope="module")
-def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WatchedShop]:
-    """A shop with Zabbix: in the lab THEMS_TEST_LAB, or in a new one. WOOCOMMERCE names a folder with its parts."""
-    folder = tmp_path_factory.mktemp("watched")
-    if up := os.environ.get("THEMS_TEST_LAB"):
-        yield WatchedShop(LabLayout(Path(up)), connect(LabLayout(Path(up))), folder)
-        return
-    with a_lab(tmp_path_factory.mktemp("lab")) as lab, watched(lab, folder) as shop:
-        run_in_lab(shop, "site", *(("--parts", WOOCOMMERCE) if WOOCOMMERCE else ()))
-        shop.run("wordpress-update", "--yes")
-        shop.run("zabbix-sync")
-        yield shop
+def shop(full_shop: DatabaseShop) -> WatchedShop:
+    return WatchedShop(full_shop.layout, full_shop.client, full_shop.folder)
 
 
 @pytest.fixture(scope="module")
@@ -75,7 +65,7 @@ def find_busiest(shop: WatchedShop, tier: str) -> Vm:
     """Return the VM whose failure matters most: the database's writer, the holder of a VIP, or else the first."""
     vms = shop.tier(tier)
     if tier == "db":
-        writer = find_writer(shop.layout)
+        writer = find_writer(shop.layout, shop.layout.database_vip)
         return next(vm for vm in vms if vm.name == writer)
     return max(vms, key=lambda vm: len(run_in_vm(shop, vm, "ip -o -4 address").splitlines()))
 
@@ -132,8 +122,8 @@ def find_alert(shop: WatchedShop, vm: Vm, since: float, must_ring: bool) -> tupl
 
 def restore(shop: WatchedShop, tier: str, vm: Vm) -> None:
     """Wait until a VM passes its health check again. Repair it if it does not by itself."""
-    health = yaml.safe_load(shop.layout.platform.read_text())["tiers"][tier]["health"]
-    check = f"curl -s -m 3 -o /dev/null -w %{{http_code}} http://{vm.address}:{health['port']}{health['path']} || true"
+    health = read_platform(shop.layout.platform).tiers[tier].health
+    check = f"curl -s -m 3 -o /dev/null -w %{{http_code}} http://{vm.address}:{health.port}{health.path} || true"
     if not holds_within(lambda: run_in_vm(shop, vm, check) == "200", RECOVER_S):
         print(f"{vm.name} needs provision")
         shop.run("provision", tier, "--yes")
