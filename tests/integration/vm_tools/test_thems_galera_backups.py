@@ -83,7 +83,7 @@ class Machine:
             (folder / "bin" / name).write_text(f"#!/bin/sh\n{script}\n")
             (folder / "bin" / name).chmod(0o755)
         settings = {"name": "shop-db-3", "address": "10.77.3.13", "unit": "mariadb", "bootstrap_unit": ""}
-        settings |= {"flavour": "mariadb", "port": 3306}
+        settings |= {"flavour": "mariadb", "port": 3306, "buffer_pool_mib": 32}
         programs = {"program": "mariadbd", "client": "mariadb", "backup": str(folder / "bin" / "mariadb-backup")}
         tier = {"addresses": [f"10.77.3.{number}" for number in range(11, 17)]}
         files = {name: str(folder / "etc" / name) for name in ("peers_file", "donors_file")}
