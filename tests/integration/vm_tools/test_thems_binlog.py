@@ -390,10 +390,10 @@ def test_lost_orders_are_found_in_each_kind_of_storage(server: BinlogServer, tmp
 def test_checkouts_are_no_large_change_but_a_plugin_that_updates_old_orders_is(
     server: BinlogServer, archiver: Archiver
 ) -> None:
-    server.run("CREATE TABLE sales (id BIGINT PRIMARY KEY, n INT)", "INSERT INTO sales VALUES (1, 0), (2, 0), (3, 0)")
-    before, touch = server.fetch_gtid(), "UPDATE sales SET n = n + 1 WHERE id = {}".format
+    server.run("CREATE TABLE goods (id BIGINT PRIMARY KEY, n INT)", "INSERT INTO goods VALUES (1, 0), (2, 0), (3, 0)")
+    before, touch = server.fetch_gtid(), "UPDATE goods SET n = n + 1 WHERE id = {}".format
     for order in range(10, 14):  # each also changes the stock, which is row 1 here
-        server.run(f"INSERT INTO sales VALUES ({order}, 0)", touch(order), touch(order), touch(1))
+        server.run(f"INSERT INTO goods VALUES ({order}, 0)", touch(order), touch(order), touch(1))
 
     def find() -> list[tuple[str, int]]:
         later = [replace(one, at=0) for one in read_all(archiver) if one.gtid > before]
