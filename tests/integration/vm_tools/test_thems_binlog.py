@@ -272,7 +272,7 @@ def create_temporary_vm(server: BinlogServer, folder: Path, owner: str = "root")
     for fake in ("mariadb", "mariadbd", "chown"):
         (folder / "bin" / fake).unlink()
     file = folder / "etc" / "galera.json"
-    file.write_text(json.dumps(json.loads(file.read_text()) | server.programs | {"buffer_pool_mib": 32}))
+    file.write_text(json.dumps(json.loads(file.read_text()) | server.programs))
     return machine
 
 
