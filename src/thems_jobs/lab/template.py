@@ -67,6 +67,7 @@ system_info: {network: {renderers: [networkd]}}
 
 # Runs inside the finished tree (chroot). Each VM creates its host keys and machine-id at its first boot.
 # Manuals and locales are removed here: with path-exclude, mmdebstrap filters each package in Python (20 s).
+# Debian 12's ssh prefers the key exchange sntrup761, which costs it 0.2 CPU seconds for each connection.
 FINISH_SCRIPT = f"""\
 set -e
 cat > /etc/systemd/system/qemu-guest-agent.service <<'UNIT'
@@ -81,7 +82,7 @@ systemctl -q mask {" ".join(MASKED_UNITS)}
 rm -f /etc/ssh/ssh_host_* /etc/apt/apt.conf.d/99mmdebstrap /etc/resolv.conf /etc/hostname /var/lib/dbus/machine-id
 : > /etc/resolv.conf
 : > /etc/machine-id
-printf 'UseDNS no\\nPasswordAuthentication no\\n' > /etc/ssh/sshd_config.d/10-lab.conf
+printf 'UseDNS no\\nPasswordAuthentication no\\nKexAlgorithms -sntrup*\\n' > /etc/ssh/sshd_config.d/10-lab.conf
 cat > /etc/cloud/cloud.cfg.d/90-lab.cfg <<'CONFIG'
 {CLOUD_CONFIG}CONFIG
 rm -rf /var/lib/apt/lists/* /var/cache/apt/*.bin /usr/share/doc/* /usr/share/man/* /usr/share/locale/*
