@@ -39,6 +39,14 @@ def start(layout: LabLayout) -> None:
         get_root_certificate_path(layout).write_bytes(_root(folder))
 
 
+def resume(layout: LabLayout) -> None:
+    """In a lab from a snapshot, start Pebble again if it ran. It has a new root at each start, so both are trusted."""
+    if (trusted := get_root_certificate_path(layout)).exists():
+        _run_inside(layout)
+        enter_namespace(layout.netns)
+        trusted.write_bytes(trusted.read_bytes() + _root(layout.acme_folder))
+
+
 def _write_settings(folder: Path) -> None:
     """Write Pebble's configuration and TLS certificate, and the ACME account key."""
     make_certificate("ACME CA", folder / "ca.key", folder / "ca.pem", f"IP:{ROUTER_ADDRESS}")

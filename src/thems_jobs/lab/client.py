@@ -71,12 +71,20 @@ class RootClient:
 
     def reboot(self, vm_path: str, meanwhile: Callable[[], None]) -> None:
         """Shut a VM down, call `meanwhile`, start the VM and wait for its guest agent. Raise LabError on failure."""
-        if self.call("GET", f"{vm_path}/status/current")["status"] == "running":
-            self.await_task(self.call("POST", f"{vm_path}/status/shutdown", timeout=45, forceStop=1))
+        self.shut_down(vm_path, force=True)
         try:
             meanwhile()
         finally:
-            self.await_task(self.call("POST", f"{vm_path}/status/start"))
+            self.boot(vm_path)
+
+    def shut_down(self, vm_path: str, *, force: bool) -> None:
+        """Shut a VM down if it runs. If that takes too long, `force` stops it; otherwise raise LabError."""
+        if self.call("GET", f"{vm_path}/status/current")["status"] == "running":
+            self.await_task(self.call("POST", f"{vm_path}/status/shutdown", timeout=45, forceStop=int(force)))
+
+    def boot(self, vm_path: str) -> None:
+        """Start a VM and wait for its guest agent. Raise LabError on failure."""
+        self.await_task(self.call("POST", f"{vm_path}/status/start"))
         deadline = time.monotonic() + BOOT_TIMEOUT_S
         while True:
             try:

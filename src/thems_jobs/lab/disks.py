@@ -71,7 +71,7 @@ def unmount_disk(root: Path) -> None:
 
 def _layers(disk: Path) -> list[str]:
     """Return a disk's layers as absolute paths, top first, including its own changes."""
-    own = [str(disk / "upper")] if (disk / "upper").is_dir() else []
+    own = [str(disk / "upper")] if any(disk.glob("upper/*")) else []
     return own + _lower(disk)
 
 

@@ -75,13 +75,18 @@ def change_platform(layout: LabLayout, settings: dict[str, Any], part: str = "")
     """
     before, platform = read_platform(layout), read_platform(layout)
     platform["preset"]["without"] = [name for name in platform["preset"].get("without", ()) if name != part]
-    for path, value in settings.items():
-        section, (*parents, key) = platform, path.split(".")
-        for name in parents:
-            section = section.setdefault(name, {})
-        section[key] = value
+    set_keys(platform, settings)
     if "shop.url" in settings:  # so that `init` can still be repeated
         options = json.loads(layout.init_options.read_text()) | {"domain": settings["shop.url"]}
         layout.init_options.write_text(json.dumps(options, indent=2) + "\n")
     layout.platform.write_text(yaml.safe_dump(platform, sort_keys=False))
     return bool(platform != before)
+
+
+def set_keys(platform: dict[str, Any], settings: dict[str, Any]) -> None:
+    """Set dotted keys in a parsed platform file, and create the sections that it lacks."""
+    for path, value in settings.items():
+        section, (*parents, key) = platform, path.split(".")
+        for name in parents:
+            section = section.setdefault(name, {})
+        section[key] = value

@@ -1,6 +1,7 @@
 """The files in a lab directory, and the lab's fixed addresses and ports."""
 
 import hashlib
+import json
 import re
 from dataclasses import dataclass
 from pathlib import Path
@@ -52,6 +53,11 @@ class LabLayout:
     def images(self) -> Path:
         """The disk images available for import: NAME appears as local:import/NAME.qcow2."""
         return self.state / "images"
+
+    @property
+    def settings(self) -> Path:
+        """What the lab was started with, for a restore from a snapshot: its nodes, its storage and the shop's ports."""
+        return self.state / "settings.json"
 
     @property
     def fake_machines(self) -> Path:
@@ -133,6 +139,11 @@ class LabLayout:
         """The shop's current URL, read from the platform file."""
         found = ADDRESS.search(self.platform.read_text()) if self.platform.exists() else None
         return found[0] if found else f"http://{SHOP_NAME}:{SHOP_PORT}"
+
+    @property
+    def shop_on_host(self) -> str:
+        """The shop's URL with the IP address at which it listens on the host, in place of its name."""
+        return self.shop.replace(SHOP_NAME, json.loads(self.settings.read_text())["loopback"])
 
     @property
     def database_ca(self) -> Path:

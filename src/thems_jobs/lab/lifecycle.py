@@ -9,11 +9,22 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
 
-from thems_jobs.lab import apt_repository, cgroups, cloud_image, disks, first_day, guest_agent, template_cache
+from thems_jobs.lab import (
+    acme_server,
+    apt_repository,
+    cgroups,
+    cloud_image,
+    disks,
+    first_day,
+    guest_agent,
+    snapshots,
+    telegram,
+    template_cache,
+)
 from thems_jobs.lab.api.settings import DISK_STORAGES
 from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.errors import LabError
@@ -42,7 +53,10 @@ QEMU_TOOLS = {
 }  # fmt: skip
 SIMULATION_TOOLS = ("openssl", "ssh-keygen")  # all that a simulated lab needs
 SIMULATED_ENDPOINT = "https://127.0.0.1:8006"  # placeholder in the platform file of a simulated lab
+LOOPBACK = "127.0.0.1"
+HARDWARE = ("node_memory_gib", "node_count", "storage", "empty")  # the options that a snapshot keeps
 DELETERS = 16  # threads
+SNAPSHOT_PATH_LIMIT = 200  # each layer of a disk has it, and mount(2) takes 4,096 bytes of options
 SOCKET_PATH_LIMIT = 107  # bytes of a unix socket's address
 
 Report = Callable[[str], None]
@@ -62,6 +76,7 @@ class LabOptions:
     storage: str = "shared"  # a key of DISK_STORAGES
     empty: bool = False  # leave the platform, its secrets and all of Proxmox's setup to `thems-jobs init`
     qemu: bool = False  # also offer the cloud image
+    snapshot: Path | None = None  # restore this instead; it has its own nodes, storage, images and platform
 
     @property
     def nodes(self) -> tuple[str, ...]:
@@ -85,9 +100,12 @@ def start_lab(layout: LabLayout, options: LabOptions, report: Report) -> bool:
         try:
             if not options.simulated:
                 raise_limits(layout, report)
-            root_of = _no_root if options.simulated else template_root
-            roots = {image: root_of(options.cache, SUITES[image], report) for image in options.images}
-            _build(layout, options, roots, report)
+            if options.snapshot:
+                _restore(layout, options, options.snapshot, report)
+            else:
+                root_of = _no_root if options.simulated else template_root
+                roots = {image: root_of(options.cache, SUITES[image], report) for image in options.images}
+                _build(layout, options, roots, report)
         except BaseException:
             _remove(layout, report)
             raise
@@ -111,6 +129,18 @@ def stop_lab(layout: LabLayout, report: Report, *, purge: bool) -> bool:
     return existed
 
 
+def save_lab(layout: LabLayout, folder: Path, report: Report) -> None:
+    """Take a snapshot of a running lab, which `stop_lab` must then remove. Raise LabError on failure."""
+    endpoint = find_endpoint(layout)
+    if endpoint is None or layout.fake_machines.is_dir() or not layout.settings.exists():
+        raise LabError(f"--snapshot needs a running lab of this version with real VMs, and {layout.directory} has none")
+    _check_path("--snapshot", folder, SNAPSHOT_PATH_LIMIT)
+    if folder.exists() or folder.is_relative_to(layout.directory):
+        raise LabError(f"--snapshot {folder}: expected a new directory outside the lab's")
+    with _locked(layout):
+        snapshots.take_snapshot(layout, RootClient(layout, endpoint), folder, report)
+
+
 def find_endpoint(layout: LabLayout) -> str | None:
     """Return the API's URL on the host, or None if the lab is not running."""
     process = read_process(layout.process)
@@ -124,14 +154,19 @@ def _no_root(_cache: Path, _suite: str, _report: Report) -> Path:
     return Path("/nonexistent")
 
 
+def _check_path(option: str, path: Path, limit: int = SOCKET_PATH_LIMIT - len("/control")) -> None:
+    if any(character in str(path) for character in ":,\\\n \t") or len(str(path)) > limit:
+        raise LabError(
+            f"{option} {path}: expected a path of at most {limit} characters without spaces, colons, commas and "
+            "backslashes (it becomes part of mount options and of a socket path)"
+        )
+
+
 def _check_host(layout: LabLayout, options: LabOptions) -> None:
-    limit = SOCKET_PATH_LIMIT - len("/control")
-    for option, path in (("--dir", layout.directory), ("--cache", options.cache)):
-        if any(character in str(path) for character in ":,\\\n \t") or len(str(path)) > limit:
-            raise LabError(
-                f"{option} {path}: expected a path of at most {limit} characters without spaces, colons, commas and "
-                "backslashes (it becomes part of mount options and of a socket path)"
-            )
+    _check_path("--dir", layout.directory)
+    _check_path("--cache", options.cache)
+    if options.snapshot and options.simulated:
+        raise LabError("--snapshot restores real VMs: leave out --simulated")
     if layout.directory.is_relative_to("/run"):
         raise LabError(f"--dir {layout.directory}: the lab mounts its own /run; choose another directory")
     tools = TOOLS | QEMU_TOOLS if options.qemu else TOOLS
@@ -187,7 +222,7 @@ def _build(layout: LabLayout, options: LabOptions, roots: dict[str, Path], repor
     report("network, API")
     sockets = [_loopback_socket(port) for port in (API_PORT, SHOP_PORT, SHOP_HTTPS_PORT)]
     api, http, https = (each.getsockname()[1] for each in sockets)
-    endpoint = f"https://127.0.0.1:{api}"
+    endpoint = f"https://{LOOPBACK}:{api}"
     text = _fill_in_platform(options, endpoint, http, https)
     if options.empty:
         first_day.write_init_options(layout, text, endpoint)
@@ -206,6 +241,32 @@ def _build(layout: LabLayout, options: LabOptions, roots: dict[str, Path], repor
     layout.endpoint.write_text(endpoint + "\n")  # written last: it marks the lab as running
 
 
+def _restore(layout: LabLayout, options: LabOptions, folder: Path, report: Report) -> None:
+    report(f"restoring {folder}")
+    running = snapshots.restore_files(layout, folder)
+    settings = json.loads(layout.settings.read_text())
+    api, shop = _loopback_socket(API_PORT), _listen_for_shop(settings["ports"])
+    endpoint, address = f"https://{LOOPBACK}:{api.getsockname()[1]}", shop[0].getsockname()[0]
+    _start_supervisor(layout, replace(options, **settings["hardware"]), [api, *shop])
+    if address != LOOPBACK:
+        report(f"the shop's port is in use on {LOOPBACK}: a browser must resolve {SHOP_NAME} to {address}")
+    telegram.resume(layout)
+    with ThreadPoolExecutor(1) as thread:  # it enters the lab's network
+        thread.submit(acme_server.resume, layout).result()
+    snapshots.start_vms(RootClient(layout, endpoint), running, report)
+    layout.endpoint.write_text(endpoint + "\n")
+
+
+def _listen_for_shop(ports: Sequence[int]) -> list[socket.socket]:
+    """Listen on the first loopback address that has these ports free. A provisioned shop cannot change its ports."""
+    for number in range(1, 255):
+        with suppress(OSError), ExitStack() as opened:
+            sockets = [opened.enter_context(socket.create_server((f"127.0.0.{number}", port))) for port in ports]
+            opened.pop_all()
+            return sockets
+    raise LabError(f"the snapshot's shop needs the ports {', '.join(map(str, ports))}, and this host uses them")
+
+
 def _fill_in_platform(options: LabOptions, endpoint: str, http: int, https: int) -> str:
     """Return the text of the platform file with this lab's nodes, storage and ports; "" if it has none."""
     text = options.platform.read_text().replace(SIMULATED_ENDPOINT, endpoint) if options.platform else ""
@@ -220,6 +281,11 @@ def _start_supervisor(layout: LabLayout, options: LabOptions, sockets: Sequence[
 
     `sockets` listen on the host's loopback interface: for the API, the shop's HTTP and the shop's HTTPS.
     """
+    shop = [each.getsockname() for each in sockets[1:]]
+    hardware = {name: getattr(options, name) for name in HARDWARE}
+    layout.settings.write_text(
+        json.dumps({"hardware": hardware, "loopback": shop[0][0], "ports": [port for _, port in shop]}) + "\n"
+    )
     ready, ready_writer = os.pipe()
     # Only SIGKILL ends unshare, and that also ends its child, pid 1 of the lab.
     unshare = [
@@ -260,7 +326,7 @@ def _loopback_socket(port: int) -> socket.socket:
     """
     for candidate in range(port, 32768, 100):
         with suppress(OSError):
-            return socket.create_server(("127.0.0.1", candidate))
+            return socket.create_server((LOOPBACK, candidate))
     raise LabError(f"no free port on this host: tried {port} and every 100th port above it, up to 32768")
 
 

@@ -24,10 +24,10 @@ class Flavour(StrEnum):
     MINIO = "minio"
 
 
-def add_store(layout: LabLayout, flavour: Flavour) -> bool:
+def add_store(layout: LabLayout, flavour: Flavour, cache: Path) -> bool:
     """Add object storage to the platform file. Return False if it is already there. Raise LabError on failure."""
     if layout.has_preset:
-        return _add_to_preset(layout, flavour)
+        return _add_to_preset(layout, flavour, cache)
     text = layout.platform.read_text()
     if "\nstore:\n" in text:
         if (flavour is Flavour.MINIO) != bool(re.search(r"^ +flavour: minio$", text, re.MULTILINE)):
@@ -35,13 +35,13 @@ def add_store(layout: LabLayout, flavour: Flavour) -> bool:
         return False
     text = re.sub(rf"^( *)#(store|{flavour}) ", r"\1", text, flags=re.MULTILINE)
     if flavour is Flavour.MINIO:
-        source = json.dumps(_describe_minio(layout))
+        source = json.dumps(_describe_minio(cache))
         text = text.replace("\nstore:\n", f"\nbinaries:\n  minio: {source}\n\nstore:\n")
     layout.platform.write_text(text)
     return True
 
 
-def _add_to_preset(layout: LabLayout, flavour: Flavour) -> bool:
+def _add_to_preset(layout: LabLayout, flavour: Flavour, cache: Path) -> bool:
     platform = first_day.read_platform(layout)
     if "store" not in platform["preset"].get("without", ()):
         if (flavour is Flavour.MINIO) != ("binaries" in platform):
@@ -52,16 +52,16 @@ def _add_to_preset(layout: LabLayout, flavour: Flavour) -> bool:
     settings: dict[str, object] = {"database.cluster.backup.folder": layout.backups.name}  # where they are so far
     if flavour is Flavour.MINIO:
         settings |= {
-            "binaries.minio": _describe_minio(layout),
+            "binaries.minio": _describe_minio(cache),
             "store.cluster": {"flavour": "minio", "metadata_backup_folder": ""},
             "tiers.store": {"minimum": 4, "baseline": 4, "health": {"port": 8404}},
         }  # fmt: skip
     return first_day.change_platform(layout, settings, "store")
 
 
-def _describe_minio(layout: LabLayout) -> dict[str, str]:
+def _describe_minio(cache: Path) -> dict[str, str]:
     """Return the value of `binaries.minio`."""
-    binary = _install_minio(layout.cache / f"minio-{MINIO_VERSION}")
+    binary = _install_minio(cache / f"minio-{MINIO_VERSION}")
     return {"file": str(binary), "sha256": hashlib.sha256(binary.read_bytes()).hexdigest()}
 
 

@@ -38,6 +38,13 @@ def start(layout: LabLayout) -> dict[str, str | int]:
     return {"token_file": token_file, "chat": CHAT, "url": f"http://{ROUTER_ADDRESS}:{PORT}"}
 
 
+def resume(layout: LabLayout) -> None:
+    """In a lab from a snapshot, start the Bot API again if it ran. The chat starts empty."""
+    if layout.telegram_chat.exists():
+        layout.telegram_chat.unlink()
+        start(layout)
+
+
 def read_messages(layout: LabLayout) -> list[Message]:
     """Return the chat's messages, oldest first. Raise LabError if the lab has no chat."""
     if not layout.telegram_chat.exists():

@@ -46,10 +46,19 @@ class Cluster:
         self.stats = Stats(self.configs, self.guests, settings, self.faults)
         self.booted_at = dict.fromkeys((node.name for node in settings.nodes), time.time())
         self.dns = {node.name: {"dns1": settings.dns_server, "search": "example.com"} for node in settings.nodes}
-        self.contents = {spec.name: spec.content for spec in settings.storages}  # the content types, by storage
-        self.downloads: dict[tuple[str, str], Image] = {}  # by node and file name
+        self._storages_file = state_dir / "storages.json"
+        stored = read_json(self._storages_file, {"contents": {}, "downloads": []})
+        # The content types, by storage; and the downloaded images, by node and file name.
+        self.contents: dict[str, str] = {spec.name: spec.content for spec in settings.storages} | stored["contents"]
+        self.downloads = {
+            (node, name): Image(settings.downloaded_disk, node=node) for node, name in stored["downloads"]
+        }
         self._ha_file = state_dir / "ha.json"
         self.ha: dict[str, dict[str, str]] = read_json(self._ha_file, {})  # by resource id, such as vm:100
+
+    def save_storages(self) -> None:
+        """Save `contents` and `downloads` after a change."""
+        write_json(self._storages_file, {"contents": self.contents, "downloads": list(self.downloads)})
 
     def change_ha(self, sid: str, entry: dict[str, str] | None) -> None:
         """Save an HA resource, or remove it if `entry` is None."""

@@ -68,6 +68,7 @@ def change_storage(call: Call) -> dict[str, str]:
     spec = call.cluster.volumes.get_spec(call.params["storage"])
     if "content" in call.params:
         call.cluster.contents[spec.name] = ",".join(split_list(call.params["content"]))
+        call.cluster.save_storages()
     return {"storage": spec.name, "type": spec.kind}
 
 
@@ -90,6 +91,7 @@ def download_url(call: Call) -> str:
         if params.get("checksum", found).lower() != found:
             raise make_server_error(f"checksum mismatch: got '{found}' != expect '{params['checksum']}'")
         cluster.downloads[node, name] = Image(cluster.settings.downloaded_disk, node=node)
+        cluster.save_storages()
 
     return call.fork("download", name, work)
 

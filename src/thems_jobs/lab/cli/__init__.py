@@ -23,6 +23,8 @@ from thems_jobs.lab.cli.common import (  # fmt: skip
     DEGRADED,
     HALTED,
     REFUSED,
+    USAGE,
+    CacheOption,
     DirOption,
     exit_on_error,
     find_machine,
@@ -40,7 +42,7 @@ from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 from thems_jobs.lab.layout import DEFAULT_DIRECTORY, LabLayout, find_resource
-from thems_jobs.lab.lifecycle import LabOptions, find_endpoint, start_lab, stop_lab
+from thems_jobs.lab.lifecycle import LabOptions, find_endpoint, save_lab, start_lab, stop_lab
 from thems_jobs.lab.site import write_site
 from thems_jobs.lab.store import Flavour, add_store
 
@@ -68,10 +70,7 @@ def lab(context: typer.Context) -> None:
 @app.command()
 def up(
     directory: DirOption = DEFAULT_DIRECTORY,
-    cache: Annotated[
-        Path | None,
-        typer.Option(envvar="THEMS_LAB_CACHE", help="Cache of root filesystems and templates [default: DIR/cache]."),
-    ] = None,
+    cache: CacheOption = None,
     node_memory: Annotated[int, typer.Option(min=1, help="Memory that each node reports, in GiB.")] = 16,
     nodes: Annotated[int, typer.Option(min=1, max=9, help="Number of Proxmox nodes.")] = 2,
     storage: Annotated[
@@ -94,6 +93,9 @@ def up(
     qemu: Annotated[
         bool, typer.Option("--qemu", help="Also offer local:import/debian-qemu.qcow2, which boots its own kernel.")
     ] = False,
+    snapshot: Annotated[
+        Path | None, typer.Option(help="Restore this snapshot, with its nodes, storage, platform and VMs.")
+    ] = None,
 ) -> None:
     """Start the lab.
 
@@ -107,20 +109,21 @@ def up(
     images = ("debian", "debian-previous") if previous else ("debian",)
     platform = find_resource("platforms", "simulated.yaml" if simulated else "lab.yaml")
     cache = (cache or layout.cache).absolute()
-    options = LabOptions(cache, node_memory, images, platform, simulated, templates, nodes, storage, empty, qemu)
+    saved = snapshot and snapshot.absolute()
+    options = LabOptions(cache, node_memory, images, platform, simulated, templates, nodes, storage, empty, qemu, saved)
     with exit_on_error(REFUSED):
         fresh = start_lab(layout, options, partial(_print_progress, began))
     state = f"is up after {time.monotonic() - began:.1f} s" if fresh else "is already running; nothing was changed"
     print(f"The lab in {layout.directory} {state}. API for this host: {find_endpoint(layout)} (CA: {layout.api_ca})")
-    _print_next(layout)
+    _print_next(layout, is_new=not snapshot)
 
 
-def _print_next(layout: LabLayout) -> None:
+def _print_next(layout: LabLayout, is_new: bool = True) -> None:
     if layout.has_preset and not layout.platform.exists():
         print("Next:", *first_day.format_commands(layout), sep="\n  ")
     else:
         print(f"Next: export THEMS_PLATFORM={layout.platform}")
-        print("Then: thems-jobs template build && thems-jobs provision")
+        print(f"Then: thems-jobs {'template build && thems-jobs provision' if is_new else 'status'}")
 
 
 def _print_progress(began: float, line: str) -> None:
@@ -131,14 +134,22 @@ def _print_progress(began: float, line: str) -> None:
 def down(
     directory: DirOption = DEFAULT_DIRECTORY,
     purge: Annotated[bool, typer.Option("--purge", help="Also remove the cache in the lab directory.")] = False,
+    snapshot: Annotated[
+        Path | None, typer.Option(help="First save the lab in this new directory, for `lab up --snapshot`.")
+    ] = None,
 ) -> None:
     """Stop and remove the lab. Only its cache remains.
 
     Example: thems-jobs lab down --purge
     """
-    layout = get_layout(directory)
+    layout, report = get_layout(directory), partial(_print_progress, time.monotonic())
+    if snapshot and purge:
+        print("thems-jobs lab: a snapshot needs the root filesystem in the cache: leave out --purge", file=sys.stderr)
+        raise typer.Exit(USAGE)
     with exit_on_error(HALTED):
-        existed = stop_lab(layout, partial(_print_progress, time.monotonic()), purge=purge)
+        if snapshot:
+            save_lab(layout, snapshot.absolute(), report)
+        existed = stop_lab(layout, report, purge=purge)
     if not existed:
         print(f"There is no lab in {layout.directory}; nothing was changed.")
         return
@@ -176,6 +187,7 @@ def enable_page_cache(directory: DirOption = DEFAULT_DIRECTORY) -> None:
 def store(
     flavour: Annotated[Flavour, typer.Option(help="The S3 server.")] = Flavour.SEAWEEDFS,
     directory: DirOption = DEFAULT_DIRECTORY,
+    cache: CacheOption = None,
 ) -> None:
     """Add object storage for uploads. The next provision creates its nodes.
 
@@ -187,7 +199,7 @@ def store(
     if flavour is Flavour.MINIO:
         print("Getting MinIO from conda-forge, unless it is cached.", flush=True)
     with exit_on_error(REFUSED):
-        changed = add_store(layout, flavour)
+        changed = add_store(layout, flavour, (cache or layout.cache).absolute())
     print(f"{layout.platform} {'now has' if changed else 'already has'} object storage.")
     print("Next: thems-jobs template build store --yes && thems-jobs provision")
 

@@ -24,6 +24,10 @@ HALTED = 6
 ABORTED = 143
 
 DirOption = Annotated[Path, typer.Option("--dir", envvar="THEMS_LAB_DIR", help="The lab directory.")]
+CacheOption = Annotated[
+    Path | None,
+    typer.Option(envvar="THEMS_LAB_CACHE", help="Cache of root filesystems and downloads [default: DIR/cache]."),
+]
 
 
 @contextmanager

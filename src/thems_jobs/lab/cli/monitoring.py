@@ -3,13 +3,20 @@
 import signal
 import threading
 import time
-from pathlib import Path
 from typing import Annotated
 
 import typer
 
 from thems_jobs.lab import monitor, schedule, telegram, zabbix_packages
-from thems_jobs.lab.cli.common import DEGRADED, REFUSED, DirOption, exit_on_error, find_running_lab, require_running_lab
+from thems_jobs.lab.cli.common import (
+    DEGRADED,
+    REFUSED,
+    CacheOption,
+    DirOption,
+    exit_on_error,
+    find_running_lab,
+    require_running_lab,
+)
 from thems_jobs.lab.layout import DEFAULT_DIRECTORY
 
 monitoring = typer.Typer(rich_markup_mode=None)
@@ -29,12 +36,7 @@ def add_log_server(directory: DirOption = DEFAULT_DIRECTORY) -> None:
 
 
 @monitoring.command("zabbix")
-def enable_zabbix(
-    directory: DirOption = DEFAULT_DIRECTORY,
-    cache: Annotated[
-        Path | None, typer.Option(envvar="THEMS_LAB_CACHE", help="Cache of the binaries [default: DIR/cache].")
-    ] = None,
-) -> None:
+def enable_zabbix(directory: DirOption = DEFAULT_DIRECTORY, cache: CacheOption = None) -> None:
     """Add Zabbix, the log server that it runs on, and a fake Telegram chat for its alerts.
 
     Example: thems-jobs lab zabbix && thems-jobs template build --yes && thems-jobs provision
