@@ -1,4 +1,7 @@
-"""Fixtures for the benchmarks: a shared lab, and one scale-out that is measured once."""
+"""Fixtures for the benchmarks: a lab for each file, and a measured scale-out.
+
+The lab has lab.yaml, because some baseline versions are older than `init`.
+"""
 
 import os
 import time
@@ -25,7 +28,7 @@ def tell(capsys: pytest.CaptureFixture[str], record_testsuite_property: Callable
     return say
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def bench(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bench]:
     """The lab, its templates and a small platform. The latencies are enabled after the templates are built."""
     if os.geteuid() != 0:
@@ -44,7 +47,7 @@ def bench(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bench]:
         assert down.returncode == 0, down.stderr
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def scaled(bench: Bench) -> Scaled:
     """Scale the web tier from 2 to 10, timed from the command until all VMs serve."""
     bench.expect_serving(BEFORE)

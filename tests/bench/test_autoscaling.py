@@ -9,13 +9,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-import yaml
 
-from tests.bench.bench_lab import BEFORE, BOOT_S, CLONE_S, NOISE, Bench, Tell
+from tests.bench.bench_lab import BEFORE, BOOT_S, CLONE_S, CLONE_SLOTS, NOISE, Tell
 from tests.bench.cpu_limits import cap_php
 from tests.lab.crowd import crowding, list_backends, measure_pages_s
-from tests.lab.database_shop import DatabaseShop, with_database
-from tests.lab.wordpress_shop import shop_of_site
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.stages import restore
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
@@ -38,16 +37,14 @@ class Rush:
 
 
 @pytest.fixture(scope="module")
-def shop(bench: Bench) -> Iterator[DatabaseShop]:
-    with with_database(bench.shop, bench.shop.folder) as shop, shop_of_site(shop):
-        bench.control("latencies", clone_s=CLONE_S, boot_s=BOOT_S)  # an earlier benchmark may have removed them
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DatabaseShop]:
+    with restore("wordpress", tmp_path_factory.mktemp("shop")) as shop:
+        shop.fault(do="latencies", clone_s=CLONE_S, boot_s=BOOT_S, clone_slots_per_storage=CLONE_SLOTS)
         yield shop
 
 
 def write_platform(shop: DatabaseShop) -> Path:
-    path = shop.with_ready(web=STANDBY)
-    path.write_text(yaml.safe_dump(yaml.safe_load(path.read_text()) | {"autoscaling": {"maximum": BEFORE + STANDBY}}))
-    return path
+    return shop.platform_with({"tiers.web.warm_pool": STANDBY, "autoscaling.maximum": BEFORE + STANDBY})
 
 
 def play_rush(shop: DatabaseShop, shoppers: int) -> Rush:

@@ -11,12 +11,12 @@ from datetime import datetime
 from pathlib import Path
 
 import pytest
-import yaml
 
-from tests.bench.bench_lab import NOISE, Bench, Tell
-from tests.lab.database_shop import with_database
-from tests.lab.old_woocommerce import NewShop, buying, place_order, run_old_woocommerce, with_uploads
+from tests.bench.bench_lab import NOISE, Tell
+from tests.lab.old_woocommerce import NewShop, buying, place_order, run_old_woocommerce
+from tests.lab.stages import restore
 from tests.support.old_site import PREFIX, OldSite
+from thems_jobs.lab.first_day import change_platform
 from thems_jobs.netns import use_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(7200), pytest.mark.woocommerce]
@@ -36,18 +36,13 @@ ORDER_TABLES = {
 
 
 @pytest.fixture(scope="module")
-def new(bench: Bench) -> Iterator[NewShop]:
+def new(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NewShop]:
     """The lab's database nodes get more memory: their 512 MiB run out once the buffer pool is full."""
-    bench.control("latencies", clone_s=0, boot_s=0)
-    file = bench.shop.layout.platform
-    document = yaml.safe_load(before := file.read_text())
-    document["tiers"]["db"]["memory_mib"] = 1024
-    file.write_text(yaml.safe_dump(document))
-    try:
-        with with_database(bench.shop, bench.shop.folder) as shop, with_uploads(shop) as platform:
-            yield platform
-    finally:
-        file.write_text(before)
+    with restore("minio", tmp_path_factory.mktemp("shop")) as shop:
+        change_platform(shop.layout, {"tiers.db.memory_mib": 1024})
+        for command in (("template", "build"), ("provision",)):
+            shop.run(*command, "--yes")
+        yield NewShop(shop, shop.layout.platform)
 
 
 @pytest.fixture(autouse=True)

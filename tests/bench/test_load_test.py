@@ -6,12 +6,13 @@ from contextlib import closing
 
 import pytest
 
-from tests.bench.bench_lab import Bench, Tell
+from tests.bench.bench_lab import Tell
 from tests.bench.cpu_limits import cap_php
 from tests.lab.crowd import VIP, list_backends
-from tests.lab.database_shop import DatabaseShop, with_database
+from tests.lab.database_shop import DatabaseShop
 from tests.lab.orders import connect
-from tests.lab.wordpress_shop import shop_of_site
+from tests.lab.stages import restore
+from tests.lab.wordpress_shop import install_shop
 from tests.support.woocommerce import WOOCOMMERCE
 from thems_jobs.clients.locust import LoadGenerator, Target
 from thems_jobs.core.load_test import PRECISION, Limits, Stage, describe_stage
@@ -30,9 +31,9 @@ LIMITS = Limits(5.0, 0.01)  # a quarter of a core is slow even when idle
 
 
 @pytest.fixture(scope="module")
-def shop(bench: Bench) -> Iterator[DatabaseShop]:
-    bench.control("latencies", clone_s=0, boot_s=0)
-    with with_database(bench.shop, bench.shop.folder) as shop, shop_of_site(shop, "--parts", WOOCOMMERCE):
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DatabaseShop]:
+    with restore("database", tmp_path_factory.mktemp("shop")) as shop:
+        install_shop(shop, "--parts", WOOCOMMERCE)
         shop.run("backup", "--yes")
         yield shop
 

@@ -1,17 +1,14 @@
 """Memory and CPU use of Zabbix: on the monitoring VM, and of the agent on the others."""
 
 import json
-import os
 import time
 from pathlib import Path
 
 import pytest
 
 from tests.bench.bench_lab import Tell
-from tests.lab.monitored_shop import WatchedShop, watched
-from tests.lab.real_lab import CACHE, Lab, connect, run_lab
-from tests.lab.shop import Vm
-from thems_jobs.lab.layout import LabLayout
+from tests.lab.shop import Shop, Vm
+from tests.lab.stages import restore
 
 QUIET_S = 300
 MIB = 1024  # of KiB
@@ -33,7 +30,7 @@ print(json.dumps(found))
 """
 
 
-def measure(shop: WatchedShop, vm: Vm) -> dict[str, tuple[int, float]]:
+def measure(shop: Shop, vm: Vm) -> dict[str, tuple[int, float]]:
     program = shop.folder / "measure.py"
     program.write_text(MEASURE)
     found: dict[str, tuple[int, float]] = json.loads(shop.ssh(vm, "sudo", "python3", "-", given=program))
@@ -41,20 +38,13 @@ def measure(shop: WatchedShop, vm: Vm) -> dict[str, tuple[int, float]]:
 
 
 @pytest.mark.timeout(1800)
-@pytest.mark.skipif(os.geteuid() != 0, reason="lab VMs need root")
 def test_monitoring_overhead(tmp_path: Path, tell: Tell) -> None:
-    layout = LabLayout(tmp_path / "lab")
-    up = run_lab("up", "--dir", layout.directory, "--cache", CACHE)
-    assert up.returncode == 0, up.stderr
-    try:
-        with watched(Lab(layout, connect(layout)), tmp_path) as shop:
-            shop.run("zabbix-sync")
-            machines = [shop.monitor, *(shop.tier(tier)[0] for tier in ("web", "db", "balancer"))]
-            before = [measure(shop, vm) for vm in machines]
-            time.sleep(QUIET_S)
-            after = [measure(shop, vm) for vm in machines]
-    finally:
-        run_lab("down", "--dir", layout.directory)
+    with restore("zabbix", tmp_path) as shop:
+        shop.run("zabbix-sync")
+        machines = [shop.tier(tier)[0] for tier in ("monitor", "web", "db", "balancer")]
+        before = [measure(shop, vm) for vm in machines]
+        time.sleep(QUIET_S)
+        after = [measure(shop, vm) for vm in machines]
 
     def part(number: int, name: str) -> str:
         memory, cpu = after[number][name]

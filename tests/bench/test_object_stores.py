@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from tests.bench.bench_lab import NOISE, Tell
-from tests.lab.real_lab import a_lab
 from tests.lab.shop import Shop, Vm
-from tests.lab.store_shop import Objects, in_use, platform_with_minio, platform_with_store, store_is_whole
+from tests.lab.stages import restore
+from tests.lab.store_shop import Objects, in_use, store_is_whole
 from tests.support.waiting import eventually
 from thems_jobs.netns import use_network
 
@@ -65,12 +65,8 @@ def measure_stalls_s(shop: Shop, objects: Objects, flavour: str) -> dict[str, fl
 
 @pytest.mark.parametrize("flavour", ["minio", "seaweedfs"])
 def test_a_planned_restart_hardly_stalls_writes(flavour: str, tmp_path: Path, tell: Tell) -> None:
-    with a_lab(tmp_path / "lab", "--no-templates") as lab:
-        shop = Shop(lab.layout, lab.client, tmp_path)
-        platform = platform_with_minio(shop) if flavour == "minio" else platform_with_store(shop)
-        shop.run("template", "build", "store", "--yes", platform=platform)
-        shop.run("provision", "store", "--yes", platform=platform)
-        ca_file = tmp_path / "store-ca.pem" if flavour == "minio" else None
+    with restore(flavour, tmp_path) as shop:
+        ca_file = shop.layout.store_ca if flavour == "minio" else None
         with in_use(shop, [vm.address for vm in shop.tier("store")], ca_file) as objects:
             upload_s, download_s = measure_photo_s(shop, objects)
             tell(f"{flavour}: a photo with ten sizes is uploaded in {upload_s:.2f} s, downloaded in {download_s:.2f} s")

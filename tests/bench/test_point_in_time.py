@@ -8,12 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.bench.bench_lab import NOISE, Bench, Tell
+from tests.bench.bench_lab import NOISE, Tell
 from tests.lab.archiving_shop import ArchivingShop, find_window_end, format_moment, pass_a_second, with_archive
-from tests.lab.database_shop import with_database
 from tests.lab.orders import connect, find_writer, writing
 from tests.lab.shop import Vm
-from tests.lab.wordpress_shop import shop_of_site
+from tests.lab.wordpress_shop import install_shop
 from tests.support.waiting import eventually
 from tests.support.woocommerce import WOOCOMMERCE
 from thems_jobs.lab.shoppers import Orders, run_shopper
@@ -32,13 +31,9 @@ OFF = "/etc/mysql/mariadb.conf.d/99-no-binlog.cnf"
 
 
 @pytest.fixture(scope="module")
-def site(bench: Bench) -> Iterator[ArchivingShop]:
-    bench.control("latencies", clone_s=0, boot_s=0)
-    with (
-        with_database(bench.shop, bench.shop.folder) as shop,
-        with_archive(shop) as archiving,
-        shop_of_site(shop, "--parts", WOOCOMMERCE, platform=archiving.platform),
-    ):
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ArchivingShop]:
+    with with_archive(tmp_path_factory.mktemp("shop")) as archiving:
+        install_shop(archiving.shop, "--parts", WOOCOMMERCE)
         yield archiving
 
 

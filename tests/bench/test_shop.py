@@ -13,7 +13,6 @@ from statistics import median
 
 import pytest
 import requests
-import yaml
 
 from tests.bench.bench_lab import AFTER, Bench, Tell
 from tests.bench.test_help import help_s
@@ -21,7 +20,6 @@ from tests.bench.test_makespan import USUAL_WAY
 from tests.lab.database_shop import DatabaseShop, with_database
 from tests.lab.real_lab import run_lab
 from tests.lab.shop import Run
-from tests.lab.store_shop import platform_with_uploads
 from tests.lab.wordpress_shop import Browser, edit, picture, releases, upload
 from thems_jobs.lab.layout import BALANCERS, SHOP_NAME, SHOP_PORT
 from thems_jobs.netns import use_network
@@ -156,10 +154,7 @@ def test_cached_pages_and_orders_under_load(bench: Bench, shop: DatabaseShop, re
     vm = next(vm for vm in bench.shop.vms() if vm.name == "rented")
     page = f"curl -s -H 'Host: {HOST}' http://127.0.0.1/"
     bench.shop.ssh(vm, f'sudo sh -c "{page} > /srv/shop/current/page.html"')
-    platform = shop.platform_with()
-    document = yaml.safe_load(platform.read_text())
-    document["balancing"]["page_cache_ttl_s"] = 10
-    platform.write_text(yaml.safe_dump(document))
+    platform = shop.platform_with({"balancing.page_cache_ttl_s": 10})
     shop.run("provision", "balancer", "--yes", platform=platform)
     with use_network(shop.layout.netns):
         url = f"http://{BALANCERS[0]}/"
@@ -220,12 +215,13 @@ def upload_s(editor: Browser) -> float:
 
 
 def test_an_upload_with_seven_sizes(shop: DatabaseShop, tell: Tell) -> None:
-    platform, editor = platform_with_uploads(shop), Browser(shop)
+    editor = Browser(shop)
     editor.log_in(shop)
     disk = upload_s(editor)
+    assert run_lab("store", "--dir", shop.layout.directory).returncode == 0
     try:
         for command in (("template", "build", "store"), ("provision",)):
-            shop.run(*command, "--yes", platform=platform)
+            shop.run(*command, "--yes")
         store = upload_s(editor)
     finally:
         shop.remove("store")

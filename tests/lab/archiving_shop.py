@@ -1,18 +1,17 @@
 """A lab platform whose backups and binlogs go to its own MinIO cluster."""
 
 import json
-import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any
 
-import yaml
-
-from tests.lab.database_shop import DatabaseShop, ShopWithPlatform
+from tests.lab.database_shop import ShopWithPlatform
 from tests.lab.shop import Vm
-from tests.lab.store_shop import platform_with_minio
+from tests.lab.stages import restore
+from tests.lab.store_shop import move_backups_to_bucket
 from tests.support.waiting import eventually
 
 
@@ -57,21 +56,10 @@ def pass_a_second() -> int:
 
 
 @contextmanager
-def with_archive(shop: DatabaseShop) -> Iterator[ArchivingShop]:
-    """Add MinIO, and move the backups there. Remove it afterwards, because other tests do not expect it."""
-    path, key = platform_with_minio(shop), shop.folder / "backup-key"
-    key.unlink(missing_ok=True)
-    subprocess.run(["age-keygen", "--output", key], check=True, capture_output=True)
-    document = yaml.safe_load(path.read_text())
-    document["database"]["cluster"]["backup"] = {"bucket": "backups", "encryption_key_file": str(key)}
-    path.write_text(yaml.safe_dump(document))
-    archiving = ArchivingShop(shop, path)
-    try:
-        archiving.run("template", "build", "store", "db", "--yes")
-        archiving.run("provision", "--yes")
-        archiving.run("backup", "--yes")
-        yield archiving
-    finally:
-        shop.end_runs()
-        shop.remove("store")
-        shop.do("provision", "--yes")
+def with_archive(folder: Path) -> Iterator[ArchivingShop]:
+    """Yield a platform with MinIO that has its backups there, and has taken the first."""
+    with restore("minio-database", folder) as shop:
+        move_backups_to_bucket(shop)
+        for command in (("template", "build"), ("provision",), ("backup",)):
+            shop.run(*command, "--yes")
+        yield ArchivingShop(shop, shop.layout.platform)

@@ -1,18 +1,15 @@
-"""Fixtures for the lab that all tests here share, started and stopped through `thems-jobs lab`."""
+"""Labs for the tests here. Those with a platform are restored from the snapshots of stages.py."""
 
 import os
 from collections.abc import Iterator
-from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from tests.lab import percona, proxysql
 from tests.lab.database_shop import DatabaseShop
-from tests.lab.real_lab import Lab, NewMachine, a_lab, connect
+from tests.lab.real_lab import Lab, NewMachine, a_lab
 from tests.lab.shop import Shop
-from tests.lab.terminal import Terminal, empty_cluster, open_with_all_parts
-from thems_jobs.lab.layout import LabLayout
+from tests.lab.stages import restore
 
 
 @pytest.fixture(autouse=True)
@@ -23,7 +20,7 @@ def _needs_root(request: pytest.FixtureRequest) -> None:
 
 @pytest.fixture(scope="session")
 def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    """A shared lab with template VM 9100."""
+    """A shared lab without VMs, for tests of the lab itself and of single roles."""
     with a_lab(tmp_path_factory.mktemp("lab")) as lab:
         yield lab
 
@@ -51,64 +48,26 @@ def new_machine(lab: Lab) -> Iterator[NewMachine]:
         lab.remove(machine)
 
 
-@pytest.fixture(scope="session")
-def provisioned(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Shop:
-    """The lab's platform, provisioned once. It includes the database tier if a selected test needs it.
-
-    THEMS_TEST_LAB names the directory of a running lab to use instead.
-    """
-    folder = tmp_path_factory.mktemp("shop")
-    if up := os.environ.get("THEMS_TEST_LAB"):
-        layout = LabLayout(Path(up))
-        return Shop(layout, connect(layout), folder)
-    lab: Lab = request.getfixturevalue("lab")
-    if percona.IS_SELECTED:
-        percona.select_percona(lab.layout.platform)
-    if proxysql.PACKAGE:
-        proxysql.publish_proxysql(lab.layout)
-        proxysql.select_proxysql(lab.layout)
-    shop = Shop(lab.layout, lab.client, folder)
-    with_database = any("database_shop" in item.fixturenames for item in request.session.items)
-    tiers = ("balancer", "web", "proxy", "db") if with_database else ("balancer", "web")
-    shop.run("template", "build", *tiers, "--yes")  # reuses cached templates that are current
-    shop.run("provision", *tiers, "--yes")
-    return shop
+@pytest.fixture
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+    """Two load balancers and two web servers, for one test."""
+    with restore("web", tmp_path_factory.mktemp("shop")) as shop:
+        yield shop
 
 
 @pytest.fixture
-def shop(provisioned: Shop) -> Iterator[Shop]:
-    """The provisioned platform with two web servers, repaired if an earlier test left it broken."""
-    try:
-        provisioned.expect_settled(web=2)
-    except AssertionError as trouble:
-        print(f"repairing after an earlier test: {trouble}")
-        provisioned.recover()
-        provisioned.expect_settled(web=2)
-    yield provisioned
-    provisioned.end_runs()
-
-
-@pytest.fixture(scope="module")
-def strangers(provisioned: Shop) -> Iterator[None]:
+def strangers(shop: Shop) -> Iterator[None]:
     """Unmanaged VMs in another pool that resemble managed ones: same tags, similar names, even the same stamp."""
-    model = provisioned.tier("web")[0]
+    model = shop.tier("web")[0]
     stamp, tags = model.config["description"], model.config["tags"]
-    provisioned.plant(7001, "shop-web-1-copy", pool="theirs", tags=tags, description=stamp)
-    provisioned.plant(7002, "shop-web-three", pool="theirs", tags="thems")
+    shop.plant(7001, "shop-web-1-copy", pool="theirs", tags=tags, description=stamp)
+    shop.plant(7002, "shop-web-three", pool="theirs", tags="thems")
     yield
-    provisioned.uproot(7001)
-    provisioned.uproot(7002)
+    shop.expect_foreign_untouched()
 
 
 @pytest.fixture(scope="module")
 def full_shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DatabaseShop]:
-    """The platform that `init` writes, with everything on. THEMS_TEST_LAB names a running lab to use instead."""
-    folder = tmp_path_factory.mktemp("full")
-    with ExitStack() as stack:
-        if running := os.environ.get("THEMS_TEST_LAB"):
-            terminal = Terminal(LabLayout(Path(running)))
-        else:
-            terminal = stack.enter_context(empty_cluster(folder, "shared"))
-            open_with_all_parts(terminal)
-            terminal.run("thems-jobs backup --yes")  # until the first one, an alert is due
-        yield DatabaseShop(terminal.layout, connect(terminal.layout), folder)
+    """The platform with everything on, for the tests of one file."""
+    with restore("everything", tmp_path_factory.mktemp("full")) as shop:
+        yield shop

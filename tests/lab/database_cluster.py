@@ -11,7 +11,7 @@ from typing import Any
 
 import pymysql
 
-from tests.lab.orders import ADDRESS, Orders, connect, writing
+from tests.lab.orders import Orders, connect, writing
 from tests.lab.real_lab import Lab, Machine
 from tests.lab.shop import Shop
 from tests.support.waiting import eventually
@@ -196,11 +196,11 @@ class DatabaseCluster:
     def holders(self) -> list[str]:
         """Return the proxies that hold the VIP."""
         views = dict(zip([proxy.name for proxy in self.proxies], self.views(), strict=True))
-        return [name for name, view in views.items() if ADDRESS in view["holds"]]
+        return [name for name, view in views.items() if self.lab.layout.database_vip in view["holds"]]
 
     # The shop
 
-    def connect(self, address: str = ADDRESS, user: str = "shop") -> "pymysql.Connection[Any]":
+    def connect(self, address: str = "", user: str = "shop") -> "pymysql.Connection[Any]":
         """Log in to the database as the shop, or as the jobs."""
         return connect(self.lab.layout, address, user)
 

@@ -3,12 +3,8 @@
 import json
 import re
 import uuid
-from collections.abc import Iterator
-from contextlib import contextmanager
-from pathlib import Path
 from typing import Any
 
-from tests.lab.real_lab import CACHE, Lab, run_lab
 from tests.lab.shop import Shop, Vm
 from thems_jobs.core.schema.zabbix import derive_secret
 from thems_jobs.lab import mailbox, telegram
@@ -77,17 +73,3 @@ class WatchedShop(Shop):
     def mails(self) -> list[str]:
         """The subjects of the watchdog's emails."""
         return [str(mail["Subject"]) for mail in mailbox.read_emails(self.layout.mail) if mail["To"] == WATCHDOG_EMAIL]
-
-
-@contextmanager
-def watched(lab: Lab, folder: Path, *tiers: str) -> Iterator[WatchedShop]:
-    """Provision tiers (default: all) with a Zabbix that notifies a chat and a mailbox."""
-    added = run_lab("zabbix", "--dir", lab.layout.directory, "--cache", CACHE)
-    assert added.returncode == 0, added.stderr
-    shop = WatchedShop(lab.layout, lab.client, folder)
-    try:
-        shop.run("template", "build", *tiers, "--yes")
-        shop.run("provision", *tiers, "--yes")
-        yield shop
-    finally:
-        shop.end_runs()

@@ -15,10 +15,9 @@ import pytest
 import requests
 import yaml
 
-from tests.lab.database_shop import DatabaseShop, ShopWithPlatform
+from tests.lab.database_shop import ShopWithPlatform
 from tests.lab.orders import connect
 from tests.lab.real_lab import run_lab
-from tests.lab.store_shop import platform_with_uploads
 from tests.lab.wordpress_shop import picture
 from tests.support.old_site import ODD_TABLES, PREFIX, OldSite, build_ssh_command, run_old_site
 from tests.support.ports import free_port
@@ -145,17 +144,3 @@ class NewShop(ShopWithPlatform):
         """Empty the database."""
         for name, kind in self.query("SHOW FULL TABLES"):
             self.query(f"DROP {kind.split()[-1]} `{name}`")
-
-
-@contextmanager
-def with_uploads(shop: DatabaseShop) -> Iterator[NewShop]:
-    """Add object storage for uploads. Remove it afterwards, because other tests do not expect it."""
-    new = NewShop(shop, platform_with_uploads(shop, has_minio=True))
-    try:
-        new.run("template", "build", "store", "--yes")
-        new.run("provision", "--yes")
-        yield new
-    finally:
-        shop.end_runs()
-        shop.remove("store")
-        shop.do("provision", "--yes")

@@ -15,8 +15,6 @@ from thems_jobs.lab.layout import LabLayout
 from thems_jobs.lab.shoppers import execute_causal_read
 from thems_jobs.netns import use_network
 
-ADDRESS = "10.77.0.20"  # the VIP of the database proxies
-
 
 class Addressed(Protocol):
     """Any VM type of these tests."""
@@ -27,22 +25,22 @@ class Addressed(Protocol):
     def address(self) -> str: ...
 
 
-def connect(layout: LabLayout, address: str = ADDRESS, user: str = "shop") -> "pymysql.Connection[Any]":
-    """Connect as the shop's or the jobs' user, with TLS verified against the platform's CA."""
+def connect(layout: LabLayout, address: str = "", user: str = "shop") -> "pymysql.Connection[Any]":
+    """Connect as the shop's or the jobs' user, by default to the VIP. TLS is verified against the platform's CA."""
     password = dict(zip(("thems", "shop"), layout.database_passwords, strict=True))[user]
     tls: dict[str, Any] = {
         "ssl_ca": str(layout.database_ca), "ssl_verify_cert": True, "ssl_verify_identity": False,
     }  # fmt: skip
     with use_network(layout.netns):
         return pymysql.connect(
-            host=address, user=user, password=password.read_text().strip(), database="shop",
-            connect_timeout=3, read_timeout=10, write_timeout=10, autocommit=True, **tls,
+            host=address or layout.database_vip, user=user, password=password.read_text().strip(),
+            database="shop", connect_timeout=3, read_timeout=10, write_timeout=10, autocommit=True, **tls,
         )  # fmt: skip
 
 
-def find_writer(layout: LabLayout, vip: str = ADDRESS) -> str:
+def find_writer(layout: LabLayout) -> str:
     """Return the name of the member that a new session through the VIP reaches."""
-    with connect(layout, vip) as connection, connection.cursor() as cursor:
+    with connect(layout) as connection, connection.cursor() as cursor:
         cursor.execute("SELECT @@wsrep_node_name")
         return str(cursor.fetchall()[0][0])
 

@@ -4,7 +4,6 @@ It replaces the one in THEMS_LAB_CACHE, which must be a separate cache. Exit cod
 """
 
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -13,6 +12,8 @@ from pathlib import Path
 import requests
 
 from tests.lab.real_lab import CACHE
+from thems_jobs.lab.first_day import change_platform
+from thems_jobs.lab.layout import LabLayout
 from thems_jobs.lab.template import ENVIRONMENT, SUITES, template_root
 
 IS_SELECTED = bool(os.environ.get("THEMS_TEST_PERCONA"))
@@ -33,12 +34,9 @@ rm /usr/sbin/policy-rc.d
 """
 
 
-def select_percona(platform_file: Path) -> None:
+def select_percona(layout: LabLayout) -> None:
     """Set `flavour: percona` in the lab's platform file, and give its database nodes more memory."""
-    text = platform_file.read_text().replace("    proxy_tier: proxy\n", "    proxy_tier: proxy\n    flavour: percona\n")
-    text = re.sub(r"(?s)(role: database\n.*?memory_mib:) \d+", r"\1 1024", text, count=1)
-    assert "flavour: percona" in text
-    platform_file.write_text(text)
+    change_platform(layout, {"database.cluster.flavour": "percona", "tiers.db.memory_mib": 1024})
 
 
 def install_percona(root: Path, release_package: bytes) -> None:

@@ -17,7 +17,7 @@ from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 from thems_jobs.lab.layout import LabLayout
 
-BASE_VMID = 9100  # the template of these tests
+BASE_VMID = 4999  # the template of these tests
 # Shared with earlier runs, because building it takes a minute.
 CACHE = Path(os.environ.get("THEMS_LAB_CACHE", CHECKOUT / ".cache" / "lab"))
 
@@ -109,6 +109,16 @@ class Lab:
     client: RootClient
     numbers: Iterator[int] = field(default_factory=lambda: itertools.count(1))
 
+    def create_base(self) -> None:
+        """Create the template BASE_VMID from local:import/debian.qcow2."""
+        config: dict[str, str | int] = {
+            "vmid": BASE_VMID, "name": "base", "memory": 512, "cores": 1, "agent": 1, "ciupgrade": 0,
+            "scsi0": "shared:0,import-from=local:import/debian.qcow2", "ide2": "shared:cloudinit",
+            "net0": "virtio,bridge=vmbr0",
+        }  # fmt: skip
+        self.client.await_task(self.client.call("POST", "/nodes/pve1/qemu", **config))
+        self.client.await_task(self.client.call("POST", f"/nodes/pve1/qemu/{BASE_VMID}/template"))
+
     def clone(self, source: int, name: str, *, full: bool = False, node: str = "pve1", address: str = "") -> Machine:
         """Clone a VM of a node under a new id, on pve1. By default, it gets a new address outside all tiers."""
         number = next(self.numbers)
@@ -145,19 +155,13 @@ def connect(layout: LabLayout) -> RootClient:
 
 @contextmanager
 def a_lab(directory: Path, *options: str) -> Iterator[Lab]:
-    """Bring up a lab with a template VM 9100, and take it down after use."""
+    """Bring up a lab with the template BASE_VMID, and take it down after use."""
     layout = LabLayout(directory)
     up = run_lab("up", "--dir", directory, "--cache", CACHE, *options)
     assert up.returncode == 0, up.stderr
     try:
         lab = Lab(layout, connect(layout))
-        config: dict[str, str | int] = {
-            "vmid": BASE_VMID, "name": "base", "memory": 512, "cores": 1, "agent": 1, "ciupgrade": 0,
-            "scsi0": "shared:0,import-from=local:import/debian.qcow2", "ide2": "shared:cloudinit",
-            "net0": "virtio,bridge=vmbr0",
-        }  # fmt: skip
-        lab.client.await_task(lab.client.call("POST", "/nodes/pve1/qemu", **config))
-        lab.client.await_task(lab.client.call("POST", f"/nodes/pve1/qemu/{BASE_VMID}/template"))
+        lab.create_base()
         yield lab
     finally:
         for file in layout.directory.glob("known-*"):

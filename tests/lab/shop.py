@@ -13,7 +13,6 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -24,11 +23,13 @@ from tests.support.waiting import eventually
 from thems_jobs.lab import faults
 from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.errors import LabError
+from thems_jobs.lab.first_day import set_keys
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 from thems_jobs.lab.layout import LabLayout
 
 PROGRAM = Path(sys.executable).with_name("thems-jobs")
-POOL, RECORD, OUR_IDS = "shop", 9000, range(1000, 1200)
+POOL, RECORD = "shop", 9000
+OUR_IDS = {*range(9000, 9700), *range(1000, 1200)}  # of `init`, and of lab.yaml
 KEPT = "phase-kept"
 OFF = {KEPT, "phase-ready"}  # VMs that are stopped on purpose
 BALANCERS = ("shop-balancer-1", "shop-balancer-2")
@@ -263,69 +264,22 @@ class Shop:
                 run.process.wait()
         self.runs.clear()
 
-    def platform_with(self, *, reach: bool = True, ca_file: Path | None = None, **timeouts: float) -> Path:
-        """Return a copy of the lab's platform file with other timeouts or another CA for the API.
-        `reach=False` is for a process that is already in the lab's network."""
+    def platform_with(self, settings: Mapping[str, Any] | None = None, **timeouts: float) -> Path:
+        """Return a copy of the lab's platform file with these dotted keys and timeouts."""
         document = yaml.safe_load(self.layout.platform.read_text())
-        document["timeouts"].update(timeouts)
-        home = self.layout.directory
-        document["proxmox"].update(token_file=str(home / "token"), ca_file=str(ca_file or home / "ca.pem"))
-        document["reach"]["netns"] = str(home / "netns") if reach else None
-        document["ssh"]["key_file"] = str(home / "ssh_key")
-        cluster, shop = document["database"]["cluster"], document["shop"]
-        for holder, key in (
-            (cluster, "ca_file"), (cluster, "ca_key_file"), (cluster, "password_file"),
-            (cluster["application"], "password_file"), (cluster["backup"], "folder"),
-            (shop, "manifest"), (shop, "key_file"), (shop, "cache_folder"), (shop["administrator"], "password_file"),
-        ):  # fmt: skip
-            holder[key] = str(home / holder[key])
-        path = self.folder / f"platform-{uuid.uuid4().hex}.yaml"
+        set_keys(document, {**(settings or {}), **{f"timeouts.{name}": value for name, value in timeouts.items()}})
+        path = self.layout.platform.with_name(f"platform-{uuid.uuid4().hex}.yaml")  # its paths are relative
         path.write_text(yaml.safe_dump(document))
         return path
 
     def with_ready(self, **counts: int) -> Path:
         """Return a copy of the lab's platform file with these warm pool sizes, by tier."""
-        platform = yaml.safe_load(self.layout.platform.read_text())
-        for tier, count in counts.items():
-            platform["tiers"][tier]["warm_pool"] = count
-        path = self.layout.platform.with_name("platform-ready.yaml")  # in the same directory, for relative paths
-        path.write_text(yaml.safe_dump(platform))
-        return path
+        return self.platform_with({f"tiers.{tier}.warm_pool": count for tier, count in counts.items()})
 
     def scale_to(self, web: int, platform: Path | None = None) -> Run:
         """Scale the web tier for an event. For the baseline of two, end the event."""
         wish = ("--end", "test") if web == 2 else ("--tier", f"web={web}", "--event", "test", "--until", later(2))
         return self.run("scale", *wish, "--yes", platform=platform)
-
-    def recover(self) -> None:
-        """Clean up after a failed test: clear all faults and return to two web servers."""
-        self.fault(do="clear")
-        for vm in self.vms():
-            if vm.config.get("lock") == "clone":
-                self.unlock_and_destroy(vm)
-            if vm.pool == POOL and vm.status == "running":
-                self._revive(vm)
-        for arguments in (PROVISION, ("scale", "--end", "test", "--yes")):
-            eventually(partial(self._succeeds, *arguments), f"{arguments} does not recover", 180)
-
-    def _revive(self, vm: Vm) -> None:
-        try:
-            self.fault(do="freeze", vm=vm.vmid, frozen=False)
-            self.fault(do="cut", vm=vm.vmid, cut=False)
-        except ValueError:  # it never booted; `provision` starts it again
-            self.client.await_task(self.client.call("POST", f"/nodes/{vm.node}/qemu/{vm.vmid}/status/stop"))
-
-    def renumber_web_servers(self) -> None:
-        """Replace web servers until the two are shop-web-1 and shop-web-2. A new VM gets the lowest free number."""
-        for vm in self.tier("web"):
-            if vm.name not in ("shop-web-1", "shop-web-2"):
-                self.run("provision", "--replace", vm.name, "--yes")
-                self.expect_settled(web=2)
-
-    def _succeeds(self, *arguments: str) -> bool:
-        run = self.start(*arguments).wait()
-        assert run.code == 0, run
-        return True
 
     def fault(self, **command: Any) -> None:
         """Inject a fault, as `thems-jobs lab fault` does."""

@@ -1,11 +1,9 @@
-"""A lab platform with object storage: its platform file, and clients that use it continuously."""
+"""A lab platform with object storage: its secrets, and clients that use it continuously."""
 
-import hashlib
 import io
 import itertools
 import json
 import random
-import secrets
 import subprocess
 import threading
 import time
@@ -17,92 +15,39 @@ from pathlib import Path
 from typing import Any
 
 import urllib3
-import yaml
 from minio import Minio
 from minio.error import MinioException, S3Error
 
 from tests.lab.shop import Shop, Vm
-from tests.support.s3_server import install_minio
 from tests.support.waiting import eventually
 from thems_jobs.lab.errors import LabError
+from thems_jobs.lab.first_day import change_platform
 from thems_jobs.netns import enter_network
 from thems_jobs.tls import create_context
 
 PAUSE_S = 0.2  # between a client's requests, because clients share the cores with the VMs
-KEY = "store-key"  # the file with the jobs' S3 secret
 FAILURES = (MinioException, urllib3.exceptions.HTTPError, OSError, ValueError)
 
-TIER = """
-role: store
-template: {name: shop-store, vmid: 9014, storage: shared, image: "local:import/debian.qcow2"}
-minimum: 3
-baseline: 3
-maximum: 4
-cores: 1
-memory_mib: 1024
-disk_gib: 4
-vmids: 1400-1419
-network: {bridge: vmbr0, addresses: 10.77.5.11-10.77.5.16, prefix: 16, gateway: 10.77.0.1}
-health: {port: 8333, path: /healthz}
-"""
+
+def read_key(shop: Shop) -> str:
+    """Return the jobs' S3 secret."""
+    return shop.layout.store_key.read_text().strip()
 
 
-def platform_with_store(shop: Shop) -> Path:
-    """Write a copy of the lab's platform file with object storage, and its secrets; return its path."""
-    authority, key = new_authority(shop)
-    (shop.folder / KEY).write_text(secrets.token_hex(20))
-    path = shop.platform_with()
-    document = yaml.safe_load(path.read_text())
-    document["tiers"]["store"] = yaml.safe_load(TIER)
-    document["store"] = {
-        "key_file": str(shop.folder / KEY),
-        "buckets": {
-            "uploads": {"public": True, "version_retention_days": 9}, "shop-files": {}, "releases": {},
-            "backups": {"object_lock_days": 9},
-        },
-        "cluster": {
-            "tier": "store", "ca_file": str(authority), "ca_key_file": str(key),
-            "users": {"shop": ["uploads", "shop-files"]},
-            "metadata_backup_folder": str(shop.folder / "names"),
-        },
-    }  # fmt: skip
-    path.write_text(yaml.safe_dump(document))
-    return path
-
-
-def platform_with_minio(shop: Shop) -> Path:
-    """Write a copy of the lab's platform file with conda-forge's MinIO as object storage; return its path."""
-    binary, path = install_minio(), platform_with_store(shop)
-    document = yaml.safe_load(path.read_text())
-    tier, cluster = document["tiers"]["store"], document["store"]["cluster"]
-    tier |= {"minimum": 4, "baseline": 4, "health": {"port": 8404, "path": "/healthz"}}
-    cluster |= {"flavour": "minio", "metadata_backup_folder": ""}
-    document["store"]["buckets"]["uploads"]["path"] = "/wp-content/uploads/"
-    document["binaries"] = {"minio": {"file": str(binary), "sha256": hashlib.sha256(binary.read_bytes()).hexdigest()}}
-    path.write_text(yaml.safe_dump(document))
-    return path
-
-
-def new_authority(shop: Shop) -> tuple[Path, Path]:
-    """Create a CA for object storage as documented; return its certificate and key."""
-    authority, key = shop.folder / "store-ca.pem", shop.folder / "store-ca.key"
+def new_authority(shop: Shop) -> Path:
+    """Replace the CA of object storage as documented; return its certificate."""
     subprocess.run(
         ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes",
-         "-days", "900", "-subj", "/CN=store", "-keyout", key, "-out", authority],
+         "-days", "900", "-subj", "/CN=store", "-keyout", shop.layout.store_ca_key, "-out", shop.layout.store_ca],
         check=True, capture_output=True,
     )  # fmt: skip
-    return authority, key
+    return shop.layout.store_ca
 
 
-def platform_with_uploads(shop: Shop, has_minio: bool = False) -> Path:
-    """Write a platform file with uploads in object storage and the page cache enabled."""
-    path = platform_with_minio(shop) if has_minio else platform_with_store(shop)
-    document = yaml.safe_load(path.read_text())
-    document["store"]["buckets"]["uploads"] = {"public": True, "path": "/wp-content/uploads/"}
-    document["shop"]["uploads"] = {"public_bucket": "uploads", "private_bucket": "shop-files", "user": "shop"}
-    document["balancing"]["page_cache_ttl_s"] = 2
-    path.write_text(yaml.safe_dump(document))
-    return path
+def move_backups_to_bucket(shop: Shop) -> None:
+    """Change the platform file to the backups that `init` sets up with object storage: encrypted, in a bucket."""
+    subprocess.run(["age-keygen", "--output", shop.layout.secrets / "backup-key"], check=True, capture_output=True)
+    change_platform(shop.layout, {"database.cluster.backup": {}})
 
 
 def store_told(shop: Shop, vm: Vm) -> dict[str, Any]:
@@ -238,7 +183,7 @@ class Objects:
 @contextmanager
 def in_use(shop: Shop, addresses: list[str], ca_file: Path | None = None) -> Iterator[Objects]:
     """Have three writers and two readers use the store until the block ends."""
-    objects = Objects(shop, addresses, [(shop.folder / KEY).read_text()], ca_file)
+    objects = Objects(shop, addresses, [read_key(shop)], ca_file)
     threads = [threading.Thread(target=objects.write, args=(number,), daemon=True) for number in range(3)]
     threads += [threading.Thread(target=objects.read, daemon=True) for _ in range(2)]
     for thread in threads:

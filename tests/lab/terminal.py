@@ -26,9 +26,11 @@ class Terminal:
     def run(self, line: str, exit_code: int | None = 0) -> str:
         """Run a command and return its output. With `exit_code` None, any is accepted."""
         environment = {**os.environ, "THEMS_LAB_DIR": str(self.layout.directory), "COLUMNS": "200"}
+        environment["THEMS_LAB_CACHE"] = str(CACHE)
         environment["PATH"] = f"{Path(sys.executable).parent}:{environment['PATH']}"
+        cwd = self.layout.directory if self.layout.directory.exists() else None  # `lab down` removes it
         done = subprocess.run(
-            shlex.split(line), cwd=self.layout.directory, env=environment, stdin=subprocess.DEVNULL,
+            shlex.split(line), cwd=cwd, env=environment, stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False,
         )  # fmt: skip
         assert exit_code in (done.returncode, None), done.stdout
@@ -51,14 +53,13 @@ class Terminal:
 def empty_cluster(folder: Path, storage: str) -> Iterator[Terminal]:
     terminal = Terminal(LabLayout(folder / "lab"))
     terminal.layout.directory.mkdir()
-    terminal.run(f"thems-jobs lab up --empty --nodes 3 --storage {storage} --cache {CACHE}")
+    terminal.run(f"thems-jobs lab up --empty --nodes 3 --storage {storage}")
     try:
         terminal.run("thems-jobs lab site")
         yield terminal
     finally:
         terminal.run("thems-jobs lab down")
-    left = {path.name for path in terminal.layout.directory.glob("*")} - {"cache"}  # Zabbix' packages are kept
-    assert not left, "`lab down` left some of what `init` wrote"
+    assert not [*terminal.layout.directory.glob("*")], "`lab down` left some of what `init` wrote"
 
 
 def open_with_all_parts(terminal: Terminal, program: str = "thems-jobs") -> None:

@@ -5,19 +5,22 @@ import json
 import socket
 import ssl
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 import trustme
 import yaml
 
-from tests.lab.real_lab import CACHE, Machine, NewMachine
-from tests.lab.shop import BALANCERS, PROVISION, Shop
+from tests.lab.real_lab import BASE_VMID, CACHE, Lab, Machine
+from tests.lab.shop import BALANCERS, Shop
 from tests.support.geoip_database import write_countries
 from tests.support.waiting import eventually
+from thems_jobs.config.platform_file import read_platform
 from thems_jobs.lab.apt_repository import publish_backports
+from thems_jobs.lab.first_day import BUILD, IMAGE
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
+from thems_jobs.lab.layout import ARCHIVE_PORT, ROUTER_ADDRESS
 from thems_jobs.lab.zabbix_packages import fetch
 from thems_jobs.netns import use_network
 
@@ -28,11 +31,13 @@ POWERDNS = ("pdns-server", "pdns-backend-bind", "pdns-backend-geoip", "bind9-hos
 HERE, ELSEWHERE = "10.77.0.0/16", "192.0.2.0/24"  # client networks; the first is the lab's own
 
 
-@pytest.fixture
-def shop_again(shop: Shop) -> Iterator[Shop]:
-    """The platform. HTTPS and trusted proxies are disabled again afterwards."""
-    yield shop
-    shop.run(*PROVISION)
+def create_hosts(shop: Shop, *names: str) -> list[Machine]:
+    """Return running Debian hosts outside the platform. Unlike that of `init`, their image has a guest agent."""
+    lab, url = Lab(shop.layout, shop.client), f"http://{ROUTER_ADDRESS}:{ARCHIVE_PORT}/cloud/{BUILD}/{IMAGE}"
+    download = {"content": "import", "filename": "debian.qcow2", "url": url}
+    lab.client.await_task(lab.client.call("POST", "/nodes/pve1/storage/local/download-url", **download))
+    lab.create_base()
+    return [lab.clone(BASE_VMID, name).boot() for name in names]
 
 
 def with_edges(shop: Shop, edges: Sequence[Machine], authority: trustme.CA, folder: Path) -> Path:
@@ -100,17 +105,14 @@ def certificate_at(shop: Shop, edge: Machine, authority: trustme.CA) -> str:
     return str(shown and shown["serialNumber"])
 
 
-def test_an_edge_from_its_first_day_to_its_first_upgrade(
-    shop_again: Shop, new_machine: NewMachine, tmp_path: Path
-) -> None:
-    shop, authority = shop_again, trustme.CA()
-    edge, other = (new_machine(name).boot() for name in ("edge-us", "edge-home"))
+def test_an_edge_from_its_first_day_to_its_first_upgrade(shop: Shop, tmp_path: Path) -> None:
+    authority, (edge, other) = trustme.CA(), create_hosts(shop, "edge-us", "edge-home")
     offer_powerdns(shop)
     platform = with_edges(shop, (edge, other), authority, tmp_path)
     assert f"{edge.name} is not configured yet" in shop.run("status", platform=platform).output
     shop.run("provision", "balancer", "edge", "--yes", platform=platform)
     assert "Nothing to do" in shop.run("provision", "edge", "--yes", platform=platform).said
-    home = yaml.safe_load(platform.read_text())["balancing"]["vip"]
+    home = read_platform(platform).balancing.vip
     near = {HERE: edge.address, ELSEWHERE: home}
     for server in (edge, other):
         eventually(lambda s=server: {n: led_to(shop, s, n) for n in near} == near, "GeoDNS resolves differently", 30)

@@ -65,7 +65,7 @@ def find_busiest(shop: WatchedShop, tier: str) -> Vm:
     """Return the VM whose failure matters most: the database's writer, the holder of a VIP, or else the first."""
     vms = shop.tier(tier)
     if tier == "db":
-        writer = find_writer(shop.layout, shop.layout.database_vip)
+        writer = find_writer(shop.layout)
         return next(vm for vm in vms if vm.name == writer)
     return max(vms, key=lambda vm: len(run_in_vm(shop, vm, "ip -o -4 address").splitlines()))
 

@@ -2,7 +2,6 @@
 
 import datetime
 import ipaddress
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -18,19 +17,6 @@ pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(600)]
 
 UP = ("scale", "--tier", "web=3", "--event", "test", "--until", later(4), "--yes")
 DOWN = ("scale", "--end", "test", "--yes")
-
-
-@pytest.fixture(autouse=True)
-def _no_fault_stays(provisioned: Shop) -> Iterator[None]:
-    yield
-    provisioned.fault(do="clear")
-
-
-@pytest.fixture
-def shop(shop: Shop) -> Shop:
-    """The platform, with web servers 1 and 2: these tests name the VMs that come next."""
-    shop.renumber_web_servers()
-    return shop
 
 
 def lab_fault(shop: Shop, *arguments: str) -> None:
@@ -82,7 +68,7 @@ def test_clones_that_fail_or_are_lost_are_made_again(shop: Shop) -> None:
     shop.unlock_and_destroy(left)
     shop.expect_settled(web=3)
     shop.fault(do="storage-lock", storage="shared", seconds=4)
-    for method, path in (("PUT", "/qemu/11../config$"), ("POST", "/status/shutdown$"), ("DELETE", "/qemu/11..$")):
+    for method, path in (("PUT", "/qemu/91../config$"), ("POST", "/status/shutdown$"), ("DELETE", "/qemu/91..$")):
         lab_fault(shop, "lost-answer", path, "--method", method)
     back_to_two(shop)
 
@@ -97,12 +83,12 @@ def test_a_clone_that_keeps_failing_halts_and_names_the_vm(shop: Shop) -> None:
 
 def test_a_vmid_and_an_ip_address_that_are_in_use_are_skipped(shop: Shop) -> None:
     """The VMID is taken between observation and clone, the IP address is set by hand, and responses are lost."""
-    for method, path in (("PUT", "/qemu/11../config$"), ("POST", "/status/start$"), ("PUT", f"/qemu/{RECORD}/config$")):
+    for method, path in (("PUT", "/qemu/91../config$"), ("POST", "/status/start$"), ("PUT", f"/qemu/{RECORD}/config$")):
         lab_fault(shop, "lost-answer", path, "--method", method)
     shop.fault(do="answer", path="/clone", method="POST", status=0, delay_s=8)  # the race, in slow motion
     shop.fault(do="flock", vm=RECORD, seconds=3)
     web, taken = shop.tier("web")[0], [0]
-    shop.ssh(web, "sudo", "ip", "address", "add", "10.77.1.13/16", "dev", "eth0")
+    shop.ssh(web, "sudo", "ip", "address", "add", "10.77.0.37/16", "dev", "eth0")
 
     def take(run: Run) -> None:
         if run.steps[-1][0] == "reserve-vmid" and not taken[0]:
@@ -114,12 +100,12 @@ def test_a_vmid_and_an_ip_address_that_are_in_use_are_skipped(shop: Shop) -> Non
         assert run.code == 0, run
         assert taken[0] > 0
         made = shop.tier("web")[-1]
-        assert (made.name, made.address) == ("shop-web-4", "10.77.1.14"), made
+        assert (made.name, made.address) == ("shop-web-4", "10.77.0.38"), made
         assert made.vmid != taken[0]
         shop.expect_settled(web=3)
     finally:
         shop.uproot(taken[0])
-        shop.ssh(web, "sudo", "ip", "address", "del", "10.77.1.13/16", "dev", "eth0")
+        shop.ssh(web, "sudo", "ip", "address", "del", "10.77.0.37/16", "dev", "eth0")
     back_to_two(shop)
 
 
@@ -176,12 +162,12 @@ def test_a_cluster_that_does_not_answer_is_refused(shop: Shop) -> None:
 
 
 def test_a_refused_token_is_named(shop: Shop) -> None:
-    shop.fault(do="token", token="thems@pve!jobs", refused=True)
+    shop.fault(do="token", token="thems-shop@pve!jobs", refused=True)
     run = shop.run(*UP, exit_code=4)
     assert run.report["refusals"][0]["reference"] == "token-refused", run
-    assert "thems@pve!jobs" in run.output, run
+    assert "thems-shop@pve!jobs" in run.output, run
     assert shop.layout.token.read_text().strip() not in run.said, "the secret was printed"
-    shop.fault(do="token", token="thems@pve!jobs", refused=False)
+    shop.fault(do="token", token="thems-shop@pve!jobs", refused=False)
     shop.expect_settled(web=2)
 
 
@@ -194,7 +180,7 @@ def test_an_expired_certificate_is_named(shop: Shop) -> None:
     authority.write_bytes(old[files[0]])
     try:
         _install(shop, old)
-        run = shop.run(*UP, platform=shop.platform_with(ca_file=authority), exit_code=4)
+        run = shop.run(*UP, platform=shop.platform_with({"proxmox.ca_file": str(authority)}), exit_code=4)
     finally:
         _install(shop, good)
     assert run.report["refusals"][0]["reference"] == "certificate-invalid", run
@@ -225,7 +211,7 @@ def expired_certificate() -> tuple[bytes, bytes]:
 
 
 @pytest.mark.parametrize(
-    ("vmid", "name"), [(6100, "shop-web-3"), (1102, "their-database")], ids=["our-name", "our-id"]
+    ("vmid", "name"), [(6100, "shop-web-3"), (9102, "their-database")], ids=["our-name", "our-id"]
 )  # fmt: skip
 def test_an_unmanaged_vm_with_a_needed_name_or_vmid_is_left_alone(shop: Shop, vmid: int, name: str) -> None:
     shop.plant(vmid, name, pool="theirs", tags="thems")

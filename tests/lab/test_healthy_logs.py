@@ -8,8 +8,9 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from tests.lab.database_shop import DatabaseShop
-from tests.lab.real_lab import a_lab, run_lab
+from tests.lab.real_lab import run_lab
 from tests.lab.shop import later
+from tests.lab.stages import restore
 from tests.lab.wordpress_shop import edit, shopping
 from tests.support.waiting import eventually
 from thems_jobs.config.platform_file import read_platform
@@ -33,13 +34,11 @@ def expect_no_errors(shop: DatabaseShop, after: str) -> None:
     assert shop.do("logs", "--errors", "--since", "1d").output == "", f"errors after {after}"
 
 
-def test_planned_work_logs_no_errors(tmp_path_factory: pytest.TempPathFactory, tmp_path: Path) -> None:
-    with a_lab(tmp_path_factory.mktemp("lab")) as lab:
-        shop = DatabaseShop(lab.layout, lab.client, tmp_path)
-        for command in ("log-server", "site"):
-            done = run_lab(command, "--dir", lab.layout.directory)
-            assert done.returncode == 0, done.stderr
-        shop.do("template", "build", *TIERS, "--yes")
+def test_planned_work_logs_no_errors(tmp_path: Path) -> None:
+    with restore("templates", tmp_path) as shop:
+        done = run_lab("log-server", "--dir", shop.layout.directory)
+        assert done.returncode == 0, done.stderr
+        shop.do("template", "build", "--yes")
         shop.do("provision", "--yes")  # two members join by SST
         shop.do("wordpress-update", "--yes")
         expect_no_errors(shop, "provisioning")
@@ -51,7 +50,7 @@ def test_planned_work_logs_no_errors(tmp_path_factory: pytest.TempPathFactory, t
             shop.do("wordpress-update", "--yes")
             shop.do("backup", "--yes")
         expect_no_errors(shop, "deploying")
-        today = datetime.now(ZoneInfo(read_platform(lab.layout.platform, {}).time_zone)).date()
+        today = datetime.now(ZoneInfo(read_platform(shop.layout.platform, {}).time_zone)).date()
         shop.do("daily-report", "--day", str(today), "--report-dir", str(tmp_path / "day"))
         page = (tmp_path / "day" / "report.html").read_text()
         assert "Errors in the server logs" not in page

@@ -3,7 +3,6 @@
 import http.client
 import socket
 import ssl
-from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import asdict
 from pathlib import Path
@@ -11,9 +10,8 @@ from pathlib import Path
 import pytest
 import requests
 import trustme
-import yaml
 
-from tests.lab.shop import PROVISION, Shop, Visitors
+from tests.lab.shop import Shop, Visitors
 from tests.support.pebble import MANAGEMENT, account_key, pebble, programs
 from thems_jobs.lab.layout import ROUTER_ADDRESS, SHOP_NAME
 from thems_jobs.netns import use_network
@@ -26,19 +24,7 @@ BALANCERS_ONLY = ("provision", "balancer", "--yes")
 
 def with_https(shop: Shop, **https: object) -> Path:
     """Return a platform file whose load balancers terminate TLS."""
-    path = shop.platform_with()
-    document = yaml.safe_load(path.read_text())
-    document["balancing"]["https"] = https
-    document["shop"]["url"] = f"https://{NAME}"
-    path.write_text(yaml.safe_dump(document))
-    return path
-
-
-@pytest.fixture
-def shop_again(shop: Shop) -> Iterator[Shop]:
-    """The platform. HTTPS is disabled again afterwards."""
-    yield shop
-    shop.run(*PROVISION)
+    return shop.platform_with({"balancing.https": https, "shop.url": f"https://{NAME}"})
 
 
 def visit(shop: Shop, authority: str) -> str:
@@ -54,8 +40,8 @@ def visit(shop: Shop, authority: str) -> str:
     return number
 
 
-def test_a_certificate_is_renewed_with_zero_downtime(shop_again: Shop, tmp_path: Path) -> None:
-    shop, authority, numbers = shop_again, trustme.CA(), list[str]()
+def test_a_certificate_is_renewed_with_zero_downtime(shop: Shop, tmp_path: Path) -> None:
+    authority, numbers = trustme.CA(), list[str]()
     platform = with_https(shop, certificate_file=str(tmp_path / "certificate.pem"))
     trusted = authority.cert_pem.bytes().decode()
 
@@ -80,8 +66,7 @@ def test_a_certificate_is_renewed_with_zero_downtime(shop_again: Shop, tmp_path:
     assert any(url.startswith("https:") for url in saw["latency_ms"]), "no visitor used HTTPS"
 
 
-def test_an_acme_ca_issues_the_certificate_and_new_load_balancers_get_it(shop_again: Shop, tmp_path: Path) -> None:
-    shop = shop_again
+def test_an_acme_ca_issues_the_certificate_and_new_load_balancers_get_it(shop: Shop, tmp_path: Path) -> None:
     programs()  # the lab's network has no internet
     with ExitStack() as stack:
         with use_network(shop.layout.netns):

@@ -1,25 +1,24 @@
 """A frozen VM is healed by the scheduled `scale --expire`."""
 
-from collections.abc import Iterator
-
 import pytest
 
 from tests.lab.shop import Shop, Vm
 from tests.support.waiting import eventually
+from thems_jobs.lab.first_day import change_platform
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
-BOOT_S = 120  # `timeouts.boot_s` of the lab: a younger VM may still be booting
+BOOT_S = 45  # `timeouts.boot_s`: a younger VM may still be booting
 
 
 @pytest.fixture
-def victim(shop: Shop) -> Iterator[Vm]:
-    """A web server that has had time to boot. Standby VMs that a failed test leaves are removed."""
+def victim(shop: Shop) -> Vm:
+    """A web server that has had time to boot."""
+    change_platform(shop.layout, {"timeouts.boot_s": BOOT_S})
     vm = shop.tier("web")[-1]
     status = f"/nodes/{vm.node}/qemu/{vm.vmid}/status/current"
     eventually(lambda: shop.client.call("GET", status)["uptime"] > BOOT_S, f"{vm.name} has just started", 2 * BOOT_S)
-    yield vm
-    shop.start("warm-pool", "--yes").wait()
+    return vm
 
 
 def test_the_standby_vm_replaces_a_frozen_web_server(shop: Shop, victim: Vm) -> None:

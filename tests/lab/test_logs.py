@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.lab.real_lab import a_lab, run_lab
+from tests.lab.real_lab import run_lab
 from tests.lab.shop import Run, Shop, Vm, later
+from tests.lab.stages import restore
 from tests.support.fake_jenkins import TOKEN, USER, JenkinsServer, serving
 from tests.support.waiting import eventually
 from thems_jobs import resources
@@ -27,12 +28,7 @@ TIERS = ("balancer", "web", "monitor")
 @pytest.fixture(scope="module")
 def platform(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
     """Two load balancers, two web servers and a log server."""
-    with a_lab(tmp_path_factory.mktemp("lab")) as lab:
-        added = run_lab("log-server", "--dir", lab.layout.directory)
-        assert added.returncode == 0, added.stderr
-        shop = Shop(lab.layout, lab.client, tmp_path_factory.mktemp("shop"))
-        shop.run("template", "build", *TIERS, "--yes")
-        shop.run("provision", *TIERS, "--yes")
+    with restore("logs", tmp_path_factory.mktemp("shop")) as shop:
         yield shop
 
 

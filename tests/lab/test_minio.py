@@ -10,19 +10,20 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-import yaml
 from minio import Minio
 from minio.error import S3Error
 from urllib3 import PoolManager
 
 from tests.lab.archived import NAME, archive_of
-from tests.lab.real_lab import Lab, a_lab
+from tests.lab.real_lab import Lab
 from tests.lab.shop import Run, Shop, Vm, kill_in_turn
-from tests.lab.store_shop import KEY, Objects, in_use, new_authority, platform_with_minio, store_is_whole, store_told
+from tests.lab.stages import restore
+from tests.lab.store_shop import Objects, in_use, new_authority, read_key, store_is_whole, store_told
 from tests.lab.tutorials import follow
 from tests.support.s3_server import install_minio
 from tests.support.waiting import eventually
 from thems_jobs.lab.apt_repository import Package
+from thems_jobs.lab.first_day import change_platform
 from thems_jobs.netns import use_network
 from thems_jobs.tls import create_context
 
@@ -60,21 +61,15 @@ class Cluster:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    install_minio()
-    with a_lab(tmp_path_factory.mktemp("lab")) as lab:
-        shop = Shop(lab.layout, lab.client, tmp_path_factory.mktemp("shop"))
-        cluster = Cluster(shop, platform_with_minio(shop))
-        cluster.run("template", "build", "store", "balancer")
-        assert "of the 4 MinIO VMs" in cluster.run("provision", "store", "balancer").said
-        yield cluster
-        shop.end_runs()
+    with restore("minio", tmp_path_factory.mktemp("shop")) as shop:
+        yield Cluster(shop, shop.layout.platform)
 
 
 @pytest.fixture
 def objects(cluster: Cluster) -> Iterator[Objects]:
     """Continuous writes and reads. Afterwards, every acknowledged object must be there."""
     cluster.await_heal()
-    with in_use(cluster.shop, [vm.address for vm in cluster.vms], cluster.shop.folder / "store-ca.pem") as objects:
+    with in_use(cluster.shop, [vm.address for vm in cluster.vms], cluster.shop.layout.store_ca) as objects:
         objects.pause_s = 1.0  # every heal reads all objects
         yield objects
     objects.expect_all()
@@ -83,9 +78,9 @@ def objects(cluster: Cluster) -> Iterator[Objects]:
 
 
 def connect_as(cluster: Cluster, user: str) -> Minio:
-    key = (cluster.shop.folder / KEY).read_text()
+    key = read_key(cluster.shop)
     secret = key if user == "thems" else hashlib.sha256(f"s3 {user} {key}".encode()).hexdigest()
-    web = PoolManager(ssl_context=create_context(cluster.shop.folder / "store-ca.pem"))
+    web = PoolManager(ssl_context=create_context(cluster.shop.layout.store_ca))
     return Minio(f"{cluster.vms[1].address}:9000", user, secret, region="us-east-1", http_client=web)
 
 
@@ -137,15 +132,14 @@ def test_provision_restores_a_deleted_drive(cluster: Cluster, objects: Objects) 
 
 
 def test_a_new_binary_key_and_ca_take_one_announced_restart(cluster: Cluster, objects: Objects) -> None:
-    folder, document = cluster.shop.folder, yaml.safe_load(cluster.platform.read_text())
+    folder, layout = cluster.shop.folder, cluster.shop.layout
     (folder / "newer").write_bytes(install_minio().read_bytes() + b"\0")  # MinIO compares its peers' checksums
     pin = hashlib.sha256((folder / "newer").read_bytes()).hexdigest()
-    document["binaries"]["minio"] = {"file": str(folder / "newer"), "sha256": pin}
-    cluster.platform.write_text(yaml.safe_dump(document))
-    (folder / KEY).write_text(secrets.token_hex(20))
-    objects.secrets.append((folder / KEY).read_text())
-    old_ca = (folder / "store-ca.pem").read_text()
-    (folder / "both.pem").write_text(old_ca + new_authority(cluster.shop)[0].read_text())
+    change_platform(layout, {"binaries.minio": {"file": str(folder / "newer"), "sha256": pin}})
+    layout.store_key.write_text(secrets.token_hex(20))
+    objects.secrets.append(read_key(cluster.shop))
+    old_ca = layout.store_ca.read_text()
+    (folder / "both.pem").write_text(old_ca + new_authority(cluster.shop).read_text())
     objects.ca_file = folder / "both.pem"
     assert "store-restart-needed" in cluster.run("provision", "store", exit_code=4).said
     began = time.monotonic()

@@ -9,9 +9,10 @@ from functools import partial
 import pytest
 import requests
 
-from tests.lab.monitored_shop import WatchedShop, watched
-from tests.lab.real_lab import a_lab, run_lab
+from tests.lab.monitored_shop import WatchedShop
+from tests.lab.real_lab import run_lab
 from tests.lab.shop import PROGRAM, Vm
+from tests.lab.stages import restore
 from tests.support.waiting import eventually
 from thems_jobs.clients.zabbix import UI_PORT
 
@@ -29,9 +30,8 @@ FIGURES = {
 
 @pytest.fixture(scope="module")
 def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WatchedShop]:
-    """All tiers with Zabbix, in a separate lab: other tests do not expect them."""
-    with a_lab(tmp_path_factory.mktemp("lab")) as lab, watched(lab, tmp_path_factory.mktemp("watched")) as shop:
-        yield shop
+    with restore("zabbix", tmp_path_factory.mktemp("shop")) as shop:
+        yield WatchedShop(shop.layout, shop.client, shop.folder)
 
 
 def names(machines: list[Vm]) -> list[str]:
@@ -46,6 +46,10 @@ def test_all_items_of_all_vms_have_values(shop: WatchedShop) -> None:
         failed = {item["key_"]: item["error"] for item in shop.items(name) if item["state"] == "1"}
         # Some items are calculated from an hour of data.
         assert not [error for error in failed.values() if "not enough data" not in error], f"{name}: {failed}"
+
+
+def test_a_platform_without_a_shop_has_no_outage(shop: WatchedShop) -> None:
+    assert not shop.heard("Customers cannot")
 
 
 def test_a_test_message_arrives(shop: WatchedShop) -> None:

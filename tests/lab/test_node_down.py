@@ -6,7 +6,6 @@ import pytest
 
 from tests.lab.real_lab import run_lab
 from tests.lab.shop import PROVISION, RECORD, Shop, Visitors, later
-from tests.support.platform_files import without_database
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1200)]
@@ -24,15 +23,15 @@ def power(shop: Shop, node: str, *off: str) -> None:
 @pytest.fixture
 def as_provisioned(shop: Shop) -> Path:
     """Return a platform file that declares only the provisioned tiers."""
-    path = shop.layout.platform.with_name("without-database.yaml")
-    path.write_text(without_database())
-    return path
+    return shop.platform_with(dict.fromkeys(("database", "shop", "tiers.db", "tiers.proxy")))
 
 
 def test_scaling_for_an_event_works_while_a_node_is_down(shop: Shop, as_provisioned: Path) -> None:
     shop.fault(do="latencies", fence_s=FENCE_S)
     vms = shop.vms()
-    node = next(vm.node for vm in vms if vm.vmid == RECORD)
+    node, home = shop.tier("web")[0].node, next(vm.node for vm in vms if vm.vmid == RECORD)
+    if node != home:
+        shop.client.await_task(shop.client.call("POST", f"/nodes/{home}/qemu/{RECORD}/migrate", target=node))
     lost = {vm.name for vm in vms if vm.node == node and vm.status == "running"}
     assert {name.rpartition("-")[0] for name in lost} == {"shop-balancer", "shop-web"}, "VMs are not spread"
     asked = shop.run("node-check", node, platform=as_provisioned, exit_code=4)

@@ -12,6 +12,7 @@ import pytest
 
 from tests.lab.archived import NAME, SETTINGS, archive_of
 from tests.lab.shop import Run, Shop, Visitors
+from tests.lab.stages import restore
 from thems_jobs.lab.apt_repository import AptRepository, Package
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3000)]
@@ -64,8 +65,15 @@ BAD = {
 
 
 @pytest.fixture(scope="module")
-def archive(provisioned: Shop, tmp_path_factory: pytest.TempPathFactory) -> Iterator[AptRepository]:
-    with archive_of(provisioned, ["web"], tmp_path_factory.mktemp("archive")) as archive:
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+    """One platform for all tests here, as for a series of nights."""
+    with restore("web", tmp_path_factory.mktemp("shop")) as shop:
+        yield shop
+
+
+@pytest.fixture(scope="module")
+def archive(shop: Shop, tmp_path_factory: pytest.TempPathFactory) -> Iterator[AptRepository]:
+    with archive_of(shop, ["web"], tmp_path_factory.mktemp("archive")) as archive:
         yield archive
 
 
@@ -110,11 +118,9 @@ def test_all_web_servers_follow_a_good_canary_and_no_request_fails(shop: Shop, a
 
 
 @pytest.mark.parametrize("trouble", BAD)
-def test_a_bad_package_stops_before_any_other_vm_has_it(
-    provisioned: Shop, archive: AptRepository, trouble: str
-) -> None:
+def test_a_bad_package_stops_before_any_other_vm_has_it(shop: Shop, archive: AptRepository, trouble: str) -> None:
     """Each run also removes the canary that the previous one left."""
-    shop, (package, reason) = provisioned, BAD[trouble]
+    package, reason = BAD[trouble]
     serving = {vm.name: vm.vmid for vm in shop.tier("web") if "phase-serving" in vm.tags}
     archive.publish(replace(package, version=f"{next(VERSIONS)}"))
     run, saw = upgraded(shop)
@@ -125,7 +131,7 @@ def test_a_bad_package_stops_before_any_other_vm_has_it(
 
 
 @pytest.mark.usefixtures("archive")
-def test_the_same_packages_are_not_tried_twice(provisioned: Shop) -> None:
+def test_the_same_packages_are_not_tried_twice(shop: Shop) -> None:
     """The run after a failed canary removes it, and all is as before."""
-    provisioned.run("os-upgrade", "web", "--yes")
-    provisioned.expect_settled(web=2)
+    shop.run("os-upgrade", "web", "--yes")
+    shop.expect_settled(web=2)

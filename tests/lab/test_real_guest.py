@@ -35,7 +35,7 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
 
 def is_served(shop: Shop) -> bool:
     try:
-        response = requests.get(shop.layout.shop.replace("shop.localhost", "127.0.0.1"), timeout=20)
+        response = requests.get(shop.layout.shop_on_host, timeout=20)
     except requests.RequestException:
         return False
     return response.ok and "shop-web-1" in response.text

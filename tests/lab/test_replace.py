@@ -12,7 +12,6 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
 @pytest.mark.nightly
 def test_a_web_server_is_replaced_under_load_and_no_request_fails(shop: Shop) -> None:
-    shop.renumber_web_servers()
     visitors = Visitors.enter(shop, count=20, slow=2)
     try:
         run = shop.run("provision", "--replace", "shop-web-2", "--yes")

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.lab.real_lab import Lab, Machine
+from tests.lab.real_lab import BASE_VMID, Lab, Machine
 from tests.support.http_load import visitors
 from tests.support.s3_server import KEY, USERS, s3_server, store_in
 from tests.support.waiting import eventually
@@ -108,7 +108,7 @@ class Roles:
 @pytest.fixture(scope="module")
 def configured(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Roles]:
     names = ("roles-web-1", "roles-web-2", "roles-balancer-1", "roles-balancer-2")
-    machines = [lab.clone(9100, name) for name in names]
+    machines = [lab.clone(BASE_VMID, name) for name in names]
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(Machine.boot, machines))
     keys = {machine.name: " ".join(machine.read(HOST_KEY_PATH).split()[:2]) for machine in machines}

@@ -59,7 +59,7 @@ def stop_amid_ansible(shop: Shop) -> None:
 def test_an_event_comes_and_goes_and_no_request_fails(shop: Shop, killed: str) -> None:
     """One run is killed and the other terminated. Repeating the command finishes each."""
     there = {vm.address for vm in shop.tier("web")}
-    reused = next(address for number in range(11, 20) if (address := f"10.77.1.{number}") not in there)
+    reused = next(address for number in range(35, 44) if (address := f"10.77.0.{number}") not in there)
     remember_the_one_before(shop, reused)  # health checks would go there for up to a minute
     visitors = Visitors.enter(shop, count=20, slow=3)
     try:

@@ -1,6 +1,5 @@
 """A deployed shop with Zabbix: outages ring once and in time, and the dashboard shows data in a browser."""
 
-import os
 import shutil
 import signal
 import subprocess
@@ -12,13 +11,13 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect, sync_playwright
 
-from tests.lab.monitored_shop import WatchedShop, watched
-from tests.lab.real_lab import a_lab, connect, lab_command, run_lab
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.monitored_shop import WatchedShop
+from tests.lab.real_lab import lab_command
 from tests.lab.shop import PROGRAM
 from tests.support.waiting import eventually
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.monitoring.dashboard import list_graphs
-from thems_jobs.lab.layout import LabLayout
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3000)]
 PROMISED_S, SETTLED_S = 120, 300
@@ -36,17 +35,8 @@ OUTAGES = {
 
 
 @pytest.fixture(scope="module")
-def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WatchedShop]:
-    """The lab's small shop. THEMS_TEST_LAB names a running lab that has it, and Zabbix."""
-    folder = tmp_path_factory.mktemp("watched")
-    if running := os.environ.get("THEMS_TEST_LAB"):
-        yield WatchedShop(layout := LabLayout(Path(running)), connect(layout), folder)
-        return
-    with a_lab(tmp_path_factory.mktemp("lab")) as lab, watched(lab, folder) as shop:
-        assert run_lab("site", "--dir", lab.layout.directory).returncode == 0
-        shop.run("wordpress-update", "--yes")
-        assert not shop.heard("Customers cannot"), "a platform without a shop has no outage"
-        yield shop
+def shop(full_shop: DatabaseShop) -> WatchedShop:
+    return WatchedShop(full_shop.layout, full_shop.client, full_shop.folder)
 
 
 @contextmanager

@@ -16,19 +16,19 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import yaml
 
 from tests.lab.archived import NAME, archive_of
-from tests.lab.database_shop import DatabaseShop, ShopWithPlatform
-from tests.lab.real_lab import Lab
+from tests.lab.database_shop import ShopWithPlatform
 from tests.lab.shop import Vm, kill_in_turn
-from tests.lab.store_shop import KEY, Objects, in_use, new_authority, platform_with_store, store_is_whole, store_told
+from tests.lab.stages import restore
+from tests.lab.store_shop import Objects, in_use, new_authority, read_key, store_is_whole, store_told
 from tests.support.balancer_lab import BalancerLab
 from tests.support.ports import free_port
 from tests.support.uploads_machines import machine_with_uploads
 from tests.support.waiting import eventually
 from thems_jobs.lab.apt_repository import Package
 from thems_jobs.lab.errors import LabError
+from thems_jobs.lab.first_day import change_platform
 from thems_jobs.netns import use_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1700)]
@@ -76,14 +76,10 @@ class StoreShop(ShopWithPlatform):
 
 
 @pytest.fixture
-def store(fresh_lab: Lab, tmp_path: Path) -> Iterator[StoreShop]:
-    """Newly provisioned object storage with three nodes."""
-    shop = DatabaseShop(fresh_lab.layout, fresh_lab.client, tmp_path)
-    store = StoreShop(shop, platform_with_store(shop))
-    store.run("template", "build", "store", "--yes")
-    store.run("provision", "store", "--yes")
-    yield store
-    shop.end_runs()
+def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StoreShop]:
+    """Object storage with three nodes."""
+    with restore("seaweedfs", tmp_path_factory.mktemp("shop")) as shop:
+        yield StoreShop(shop, shop.layout.platform)
 
 
 def test_no_acknowledged_object_is_lost_whatever_dies_joins_or_leaves(store: StoreShop) -> None:
@@ -120,17 +116,17 @@ def test_admitting_a_node_removes_a_member_only_if_its_etcd_is_down(store: Store
     first, second, third = store.machines()
 
     def admit(vm: Vm) -> set[str]:
-        options = ("--name", "shop-store-6", "--address", "10.77.5.16", "--gone", vm.address)
+        options = ("--name", "shop-store-6", "--address", "10.77.0.34", "--gone", vm.address)
         return set(json.loads(store.shop.ssh(first, "sudo", "thems-store", "admit", *options))["machines"].values())
 
     store.shop.ssh(second, "sudo", "systemctl", "restart", "store@etcd")
     store.shop.ssh(second, "until curl --fail --silent http://127.0.0.1:2379/health; do sleep 0.1; done")
-    assert admit(second) == {first.address, second.address, third.address, "10.77.5.16"}
-    store.shop.ssh(first, "sudo", "thems-store", "forget", "--address", "10.77.5.16")
+    assert admit(second) == {first.address, second.address, third.address, "10.77.0.34"}
+    store.shop.ssh(first, "sudo", "thems-store", "forget", "--address", "10.77.0.34")
     store.power(third, "stop")
     peers = "curl --silent http://127.0.0.1:2379/metrics | grep --count '^etcd_network_active_peers.* 1$'"
     eventually(lambda: store.shop.ssh(first, peers).strip() == "1", "etcd does not notice the lost member", 60)
-    assert admit(third) == {first.address, second.address, "10.77.5.16"}
+    assert admit(third) == {first.address, second.address, "10.77.0.34"}
 
 
 def test_provision_admits_a_node_whose_etcd_member_was_removed(store: StoreShop) -> None:
@@ -144,13 +140,13 @@ def test_provision_admits_a_node_whose_etcd_member_was_removed(store: StoreShop)
 def test_the_key_and_the_ca_are_rotated_while_objects_are_written_and_read(store: StoreShop) -> None:
     first, started = store.machines()[0], store.started()
     with in_use(store.shop, [vm.address for vm in store.machines()]) as objects:
-        (store.shop.folder / KEY).write_text(secrets.token_hex(20))
-        objects.secrets.append((store.shop.folder / KEY).read_text())  # clients know both, as web servers do
+        store.shop.layout.store_key.write_text(secrets.token_hex(20))
+        objects.secrets.append(read_key(store.shop))  # clients know both, as web servers do
         store.run("provision", "store", "--yes")
         del objects.secrets[0]
         objects.wait_for_more()
         told(objects, "another key")
-        authority, _ = new_authority(store.shop)
+        authority = new_authority(store.shop)
         store.run("provision", "store", "--yes")
         objects.wait_for_more()
         told(objects, "another authority")
@@ -180,7 +176,7 @@ SAME = "return md5(str_repeat('{who} {number} ', 400000)) === md5_file(UPLOADS .
 
 def test_each_upload_is_kept_while_a_vm_of_the_store_dies(store: StoreShop, tmp_path: Path) -> None:
     """Web servers write through a load balancer. The storage nodes die in turn, including the leader."""
-    secret = hashlib.sha256(f"s3 shop {(store.shop.folder / KEY).read_text()}".encode()).hexdigest()
+    secret = hashlib.sha256(f"s3 shop {read_key(store.shop)}".encode()).hexdigest()
     addresses, machines = [f"{vm.address}:8333" for vm in store.machines()], store.machines()
     with ExitStack() as running:
         with use_network(store.shop.layout.netns):
@@ -245,9 +241,7 @@ def grow_and_shrink(store: StoreShop, objects: Objects) -> None:
     """Add a node and remove one, killing the run after every kind of step."""
     provision = partial(store.shop.start, "provision", "store", "--yes", platform=store.platform)
     for count in (4, 3):
-        document = yaml.safe_load(store.platform.read_text())
-        document["tiers"]["store"]["baseline"] = count
-        store.platform.write_text(yaml.safe_dump(document))
+        change_platform(store.shop.layout, {"tiers.store.baseline": count})
         steps = kill_in_turn(lambda kill: provision(on_step=kill))
         assert len({action for action, _ in steps}) >= 4, f"killed only after {steps}"
         assert len(store.machines()) == count
@@ -312,7 +306,7 @@ def switch_everything_off(store: StoreShop, objects: Objects) -> None:
 def lose_all_names(store: StoreShop, objects: Objects) -> None:
     """Follow the metadata recovery in docs/how-to/object-store.md."""
     store.run("backup", "--yes")
-    (saved,) = (store.shop.folder / "names").glob("*.tar.gz")
+    (saved,) = store.shop.layout.backups.glob("*.tar.gz")
     first, *_ = vms = store.machines()
     for vm in vms:
         store.shop.ssh(vm, "sudo", "thems-store", "rejoin")
@@ -325,7 +319,7 @@ def lose_all_names(store: StoreShop, objects: Objects) -> None:
 
 
 def let_old_versions_expire(store: StoreShop, objects: Objects) -> None:
-    """Assert that noncurrent versions expire after nine days, by backdating the metadata by a month."""
+    """Assert that noncurrent versions expire after 30 days, by backdating the metadata."""
     first, client = store.machines()[0], next(objects.clients())
 
     def versions() -> list[bytes]:
@@ -339,14 +333,14 @@ def let_old_versions_expire(store: StoreShop, objects: Objects) -> None:
             client.put_object("uploads", "hat.jpg", io.BytesIO(content), len(content))
     assert versions() == [b"new", b"old"]
     store.run("backup", "--yes")
-    *_, saved = sorted((store.shop.folder / "names").glob("*.tar.gz"))
-    store.shop.ssh(first, "sudo", "thems-store", "load-names", "--force", given=a_month_older(saved))
+    *_, saved = sorted(store.shop.layout.backups.glob("*.tar.gz"))
+    store.shop.ssh(first, "sudo", "thems-store", "load-names", "--force", given=backdate(saved))
     assert versions() == [b"new"]
     objects.expect_all()
 
 
-def a_month_older(saved: Path) -> Path:
-    """Return a copy of a metadata backup with the last hour's timestamps moved back 30 days.
+def backdate(saved: Path) -> Path:
+    """Return a copy of a metadata backup with the last hour's timestamps moved back 40 days.
 
     SeaweedFS has the time of an entry as a number of protobuf's field 2, and that of the newest version as text.
     """
@@ -358,7 +352,7 @@ def a_month_older(saved: Path) -> Path:
     now = int(time.time())
     for second in range(now - 3600, now + 1):
         for form in (field_2, lambda number: str(number).encode()):
-            content = content.replace(form(second), form(second - 30 * 86400))
+            content = content.replace(form(second), form(second - 40 * 86400))
     older = saved.with_name("older.tar.gz")
     member.size = len(content)
     with tarfile.open(older, "w:gz") as archive:

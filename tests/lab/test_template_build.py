@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.lab.real_lab import Lab, Machine
+from tests.lab.real_lab import BASE_VMID, Lab, Machine
 from tests.lab.shop import Shop, Vm
 from tests.support.waiting import eventually
 from thems_jobs.lab.apt_repository import UPDATE_PACKAGE, AptRepository, Package, publish_update
@@ -46,7 +46,7 @@ def test_a_build_that_is_killed_again_and_again_ends_with_both_templates_on_two_
     last = tmp_path / "last.log"
     assert build(lab, last).wait(280) == 0, last.read_text()
     nodes = {vm["vmid"]: vm["node"] for vm in lab.client.call("GET", "/cluster/resources", type="vm")}
-    assert set(nodes) - {9000, 9100} == {vmid for pair in TIERS.values() for vmid in pair}
+    assert set(nodes) - {9000, BASE_VMID} == {vmid for pair in TIERS.values() for vmid in pair}
     for tier, copies in TIERS.items():
         assert {nodes[vmid] for vmid in copies} == {"pve1", "pve2"}
         for vmid in copies:

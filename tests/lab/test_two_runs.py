@@ -28,7 +28,7 @@ def by(who: str, *command: str) -> tuple[str, ...]:
 def elsewhere(shop: Shop, *command: str) -> Run:
     """Start a run as if on another host, where it cannot check whether the lease holder's process is alive."""
     apart = ("nsenter", f"--net={shop.layout.netns}", "unshare", "--pid", "--fork", "--kill-child", "--mount-proc")
-    return shop.start(*command, platform=shop.platform_with(reach=False, lease_s=LEASE_S), before=apart)
+    return shop.start(*command, platform=shop.platform_with({"reach.netns": None}, lease_s=LEASE_S), before=apart)
 
 
 def turn_of(run: Run) -> str:

@@ -32,7 +32,7 @@ class Browser(requests.Session):
     def __init__(self, shop: Shop) -> None:
         super().__init__()
         self.headers["Host"] = urlsplit(shop.layout.shop).netloc
-        self.computer = f"{urlsplit(shop.layout.shop).scheme}://127.0.0.1:{urlsplit(shop.layout.shop).port}"
+        self.computer = shop.layout.shop_on_host
         self.mount("https://", HostHeaderAdapter())
         self.trust_env, self.verify = False, str(get_root_certificate_path(shop.layout))
 
@@ -100,20 +100,13 @@ def uploading(shop: DatabaseShop, pause_s: float = 0.0) -> Iterator[list[dict[st
         assert (shown.status_code, shown.content[:4]) == (200, content[:4]), path
 
 
-@contextmanager
-def shop_of_site(shop: DatabaseShop, *options: str, platform: Path | None = None) -> Iterator[None]:
-    """Install the shop that `lab site` describes, and uninstall it afterwards."""
+def install_shop(shop: DatabaseShop, *options: str) -> None:
+    """Install the shop that `lab site` describes with these options."""
     shutil.rmtree(shop.layout.site, ignore_errors=True)
     written = run_lab("site", "--dir", shop.layout.directory, *options)
     assert written.returncode == 0, written.stderr
-    try:
-        run = shop.run("wordpress-update", "--yes", platform=platform)
-        assert f"log in at {shop.layout.shop}/wp-admin/ as admin" in " ".join(run.said.split())
-        yield
-    finally:
-        repair = shop.start("provision", "--yes", platform=platform).wait()  # cleans up after a failed staging test
-        shop.forget_shop()
-        assert repair.code in (0, 5), repair
+    run = shop.run("wordpress-update", "--yes")
+    assert f"log in at {shop.layout.shop}/wp-admin/ as admin" in " ".join(run.said.split())
 
 
 def edit(shop: DatabaseShop, version: str, more: str = "") -> Path:

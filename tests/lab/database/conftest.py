@@ -1,18 +1,19 @@
-"""Fixtures for the database tier, which is provisioned once for this package and removed afterwards."""
+"""Fixtures for the database tier. The tests of a file share one platform."""
 
 from collections.abc import Iterator
 
 import pytest
 
-from tests.lab.database_shop import DatabaseShop, with_database
-from tests.lab.shop import Shop
-from tests.lab.wordpress_shop import shop_of_site
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.stages import restore
 
 
-@pytest.fixture(scope="package")
-def database_shop(provisioned: Shop, tmp_path_factory: pytest.TempPathFactory) -> Iterator[DatabaseShop]:
-    """The platform with its database tier, for all tests here."""
-    with with_database(provisioned, tmp_path_factory.mktemp("database-shop")) as shop:
+@pytest.fixture(scope="module")
+def database_shop(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[DatabaseShop]:
+    """The platform with its database tier. It has WordPress if a selected test of the file needs `installed`."""
+    tests = [item for item in request.session.items if item.path == request.path]
+    stage = "wordpress" if any("installed" in test.fixturenames for test in tests) else "database"
+    with restore(stage, tmp_path_factory.mktemp("shop")) as shop:
         yield shop
 
 
@@ -23,15 +24,8 @@ def shop(database_shop: DatabaseShop) -> Iterator[DatabaseShop]:
     database_shop.end_runs()
 
 
-@pytest.fixture(scope="module")
-def with_wordpress(database_shop: DatabaseShop) -> Iterator[DatabaseShop]:
-    """The platform with WordPress installed. It is removed afterwards, because other tests expect the placeholder."""
-    with shop_of_site(database_shop):
-        yield database_shop
-
-
 @pytest.fixture
-def installed(with_wordpress: DatabaseShop) -> Iterator[DatabaseShop]:
-    """The installed shop. Runs left by the test are killed."""
-    yield with_wordpress
-    with_wordpress.end_runs()
+def installed(database_shop: DatabaseShop) -> Iterator[DatabaseShop]:
+    """The platform with the lab's small shop. Runs left by the test are killed."""
+    yield database_shop
+    database_shop.end_runs()

@@ -7,7 +7,6 @@ import subprocess
 from pathlib import Path
 
 import pytest
-import yaml
 
 from tests.lab.crowd import crowding, list_backends
 from tests.lab.database_shop import DatabaseShop
@@ -43,8 +42,7 @@ def test_a_load_test_with_the_documented_scenario_sizes_an_event(installed: Data
 
 
 def test_no_web_server_is_added_while_the_workers_only_wait(installed: DatabaseShop) -> None:
-    shop, platform = installed, installed.folder / "autoscaling.yaml"
-    platform.write_text(yaml.safe_dump(yaml.safe_load(shop.platform_with().read_text()) | {"autoscaling": {}}))
+    shop, platform = installed, installed.platform_with({"autoscaling": {}})
     assert "Nothing to do" in shop.run("autoscale", "--loop-minutes", "0", "--dry-run", platform=platform).said
     edit(shop, "1.5.0", SLOW)
     shop.run("wordpress-update", "--skip-staging", "--yes", platform=platform)

@@ -1,27 +1,26 @@
 """docs/how-to/disaster-recovery.md on lab VMs: the primary site is lost, and the shop is restored from its replica."""
 
 import re
-import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-import yaml
 from minio import Minio
 
 from tests.lab.archiving_shop import find_window_end, pass_a_second
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.orders import connect
-from tests.lab.real_lab import run_lab
 from tests.lab.shop import RECORD
-from tests.lab.store_shop import KEY, platform_with_uploads
+from tests.lab.stages import restore
+from tests.lab.store_shop import move_backups_to_bucket, read_key
 from tests.lab.wordpress_shop import Browser, picture, shopping, upload
 from tests.support.s3_server import install_minio, key_of, s3_server
 from tests.support.waiting import eventually
 from thems_jobs.clients.s3 import Buckets
 from thems_jobs.core.schema.store import BucketConfig, Store
+from thems_jobs.lab.first_day import change_platform
 from thems_jobs.netns import use_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(2400)]
@@ -30,11 +29,17 @@ BUCKETS = ("uploads", "shop-files", "releases", "backups")
 
 
 @pytest.fixture
-def copy(database_shop: DatabaseShop, tmp_path: Path) -> Iterator[str]:
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DatabaseShop]:
+    with restore("seaweedfs", tmp_path_factory.mktemp("shop")) as shop:
+        yield shop
+
+
+@pytest.fixture
+def copy(shop: DatabaseShop, tmp_path: Path) -> Iterator[str]:
     """The endpoint of an offsite S3 service with empty buckets, reachable only from the lab's network."""
     install_minio()
     with ExitStack() as running:
-        with use_network(database_shop.layout.netns):
+        with use_network(shop.layout.netns):
             endpoint = running.enter_context(s3_server(tmp_path))
             (tmp_path / "copier-key").write_text(key_of("copier"))
             (tmp_path / "key").write_text(key_of("thems"))
@@ -43,34 +48,12 @@ def copy(database_shop: DatabaseShop, tmp_path: Path) -> Iterator[str]:
         yield endpoint
 
 
-@pytest.fixture(autouse=True)
-def _restore_platform(database_shop: DatabaseShop) -> Iterator[None]:
-    """Remove the shop and its object storage afterwards, because other tests do not expect them."""
-    yield
-    database_shop.end_runs()
-    database_shop.remove("store")
-    database_shop.forget_shop()
-    database_shop.do("provision", "--yes")
-
-
-def platform_with_copy(shop: DatabaseShop, endpoint: str, key: Path) -> Path:
-    """Write a platform file whose uploads, releases and backups are in object storage with an offsite replica."""
-    path = platform_with_uploads(shop)
-    document = yaml.safe_load(path.read_text())
-    document["store"]["replica"] = {"endpoint": f"http://{endpoint}", "user": "copier", "key_file": str(key)}
-    sealed = shop.folder / "backup-key"
-    subprocess.run(["age-keygen", "--output", sealed], check=True, capture_output=True)
-    document["database"]["cluster"]["backup"] = {"bucket": "backups", "encryption_key_file": str(sealed)}
-    path.write_text(yaml.safe_dump(document))
-    return path
-
-
 def lose_everything(shop: DatabaseShop) -> None:
     """Simulate the loss of the site: remove all VMs, the record's content and the metadata backups."""
     shop.remove("web", "balancer", "proxy", "db", "store")
     (record,) = (vm for vm in shop.vms() if vm.vmid == RECORD)
     shop.client.call("PUT", f"/nodes/{record.node}/qemu/{RECORD}/config", description="")
-    for file in (shop.folder / "names").glob("*"):
+    for file in filter(Path.is_file, shop.layout.backups.glob("*")):
         file.unlink()
 
 
@@ -81,7 +64,7 @@ def orders_of(shop: DatabaseShop) -> int:
         return int(cursor.fetchone()[0])
 
 
-def follow(shop: DatabaseShop, platform: Path, title: str) -> None:
+def follow(shop: DatabaseShop, title: str) -> None:
     """Run the commands of one section of the page, in order."""
     section = PAGE.read_text().split(f"## {title}\n")[1].split("\n## ")[0]
     commands = re.findall(r"`thems-jobs ([^`…]+)`", section)
@@ -89,45 +72,42 @@ def follow(shop: DatabaseShop, platform: Path, title: str) -> None:
     for command in commands:
         print(f"$ thems-jobs {command}")
         if command == "doctor":
-            assert "record" in shop.run(command, platform=platform).said
+            assert "record" in shop.run(command).said
             continue
         if command == "restore --list":
-            assert backups(shop, platform)
+            assert backups(shop)
             continue
         if "TIME" in command:
-            command = command.replace("TIME", find_window_end(shop.run("restore", "--list", platform=platform).output))
-        words = command.replace("NAME", backups(shop, platform)[-1] if "NAME" in command else "").split()
-        shop.run(*words, *([] if words[0] == "store-replicate" else ["--yes"]), platform=platform)
+            command = command.replace("TIME", find_window_end(shop.run("restore", "--list").output))
+        words = command.replace("NAME", backups(shop)[-1] if "NAME" in command else "").split()
+        shop.run(*words, *([] if words[0] == "store-replicate" else ["--yes"]))
 
 
-def backups(shop: DatabaseShop, platform: Path) -> list[str]:
+def backups(shop: DatabaseShop) -> list[str]:
     """Return the names of all backups from `restore --list`, the newest last."""
-    listed = shop.run("restore", "--list", platform=platform).output
+    listed = shop.run("restore", "--list").output
     return sorted(re.findall(r"\S+-db-\d+-\d{8}T\d{6}Z", listed), key=lambda name: name[-16:])
 
 
-def test_a_lost_site_fails_over_from_its_replica_and_fails_back(
-    database_shop: DatabaseShop, copy: str, tmp_path: Path
-) -> None:
+def test_a_lost_site_fails_over_from_its_replica_and_fails_back(shop: DatabaseShop, copy: str, tmp_path: Path) -> None:
     """Media, orders and accounts survive, using only the page's commands."""
-    shop, platform = database_shop, platform_with_copy(database_shop, copy, tmp_path / "copier-key")
-    written = run_lab("site", "--dir", shop.layout.directory)
-    assert written.returncode == 0, written.stderr
-    for command in (("template", "build", "store"), ("provision",), ("wordpress-update",)):
-        shop.run(*command, "--yes", platform=platform)
+    replica = {"endpoint": f"http://{copy}", "user": "copier", "key_file": str(tmp_path / "copier-key")}
+    change_platform(shop.layout, {"store.replica": replica, "balancing.page_cache_ttl_s": 2})
+    move_backups_to_bucket(shop)
+    shop.run("up", "--yes")
     with shopping(shop):
         hat = add_picture(shop, "hat.png")
-    shop.run("backup", "--yes", platform=platform)
+    shop.run("backup", "--yes")
     with shopping(shop):  # only the binlog has these orders
         pass
     orders = orders_of(shop)
     assert orders
     pass_a_second()
-    shop.run("binlog", "collect", platform=platform)
-    print(shop.run("store-replicate", platform=platform).output)
+    shop.run("binlog", "collect")
+    print(shop.run("store-replicate").output)
 
     lose_everything(shop)
-    follow(shop, platform, "Fail over to the DR site")
+    follow(shop, "Fail over to the DR site")
     assert orders_of(shop) == orders
     expect_picture(shop, hat)
 
@@ -135,17 +115,17 @@ def test_a_lost_site_fails_over_from_its_replica_and_fails_back(
     with shopping(shop):
         pass
     orders = orders_of(shop)
-    shop.run("backup", "--yes", platform=platform)
-    assert "The replica is in sync" in shop.run("store-replicate", platform=platform).output
+    shop.run("backup", "--yes")
+    assert "The replica is in sync" in shop.run("store-replicate").output
     with shopping(shop):  # the primary site has other orders, and lacks coat.png
         pass
     address = f"{shop.tier('store')[0].address}:8333"
     with use_network(shop.layout.netns):
-        home = Minio(address, "thems", (shop.folder / KEY).read_text(), secure=False, region="us-east-1")
+        home = Minio(address, "thems", read_key(shop), secure=False, region="us-east-1")
         for one in home.list_objects("uploads", recursive=True):
             if "coat" in str(one.object_name):
                 home.remove_object("uploads", str(one.object_name))
-    follow(shop, platform, "Fail back to the primary site")
+    follow(shop, "Fail back to the primary site")
     assert orders_of(shop) == orders
     expect_picture(shop, hat)
     expect_picture(shop, coat)

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-import yaml
 
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.orders import connect, writing
@@ -109,8 +108,7 @@ def test_a_joiner_loads_the_pages_that_its_donor_had_in_memory(shop: DatabaseSho
 def test_no_connection_hangs_when_the_writer_crashes(shop: DatabaseShop, readers: list[Vm]) -> None:
     """Each connection through the virtual IP gets a greeting or is closed. PHP would wait for either without limit."""
     (writer,) = [vm for vm in shop.tier("db") if vm.name not in {reader.name for reader in readers}]
-    settings = yaml.safe_load(shop.layout.platform.read_text())["database"]["cluster"]
-    probe = f"timeout 30 bash -c 'read -r -N 1 </dev/tcp/{settings['vip']}/3306' 2>/dev/null; echo $?"
+    probe = f"timeout 30 bash -c 'read -r -N 1 </dev/tcp/{shop.layout.database_vip}/3306' 2>/dev/null; echo $?"
     with ThreadPoolExecutor(1) as pool:
         probing = pool.submit(
             run, shop, shop.tier("web")[0], f"for _ in $(seq 100); do ({probe}) & sleep 0.1; done; wait"

@@ -10,7 +10,6 @@ from dataclasses import replace
 
 import jinja2
 import pytest
-import yaml
 
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.shop import Vm
@@ -116,9 +115,7 @@ def test_the_old_table_of_storage_vms_is_removed_and_foreign_tables_stay(shop: D
 
 @pytest.mark.nightly
 def test_provision_reports_a_lock_out(shop: DatabaseShop) -> None:
-    wrong = shop.layout.platform.with_name("platform-locked-out.yaml")  # in the same directory, for relative paths
-    document = yaml.safe_load(shop.layout.platform.read_text())
-    wrong.write_text(yaml.safe_dump(document | {"firewall": {"control_networks": [OUTSIDER]}}))
+    wrong = shop.platform_with({"firewall.control_networks": [OUTSIDER]})
     run = shop.start("provision", "balancer", "--yes", platform=wrong).wait()
     assert run.code != 0, run
     assert f"would lock out the control node, which connects from {CONTROL}" in run.said, run

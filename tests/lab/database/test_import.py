@@ -6,7 +6,6 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.lab.database_shop import DatabaseShop
 from tests.lab.old_woocommerce import (
     DOWNLOAD,
     PICTURE,
@@ -15,9 +14,9 @@ from tests.lab.old_woocommerce import (
     place_order,
     run_old_woocommerce,
     run_php,
-    with_uploads,
 )  # fmt: skip
 from tests.lab.shop import Run, kill_in_turn
+from tests.lab.stages import restore
 from tests.lab.wordpress_shop import Browser, picture
 from tests.support.old_site import PREFIX, OldSite
 from thems_jobs.netns import use_network
@@ -28,18 +27,10 @@ STOCK = f"SELECT post_id, meta_value FROM {{}}{PREFIX}postmeta WHERE meta_key = 
 SALT = "echo md5(wp_salt('logged_in'));"
 
 
-@pytest.fixture(scope="module")
-def platform(database_shop: DatabaseShop) -> Iterator[NewShop]:
-    with with_uploads(database_shop) as new:
-        yield new
-
-
 @pytest.fixture
-def new(platform: NewShop) -> Iterator[NewShop]:
-    yield platform
-    platform.shop.end_runs()
-    platform.drop_tables()
-    platform.shop.forget_shop()
+def new(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NewShop]:
+    with restore("minio-database", tmp_path_factory.mktemp("shop")) as shop:
+        yield NewShop(shop, shop.layout.platform)
 
 
 def run_killed(new: NewShop, *arguments: str) -> set[str]:

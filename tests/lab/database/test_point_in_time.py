@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from tests.lab.archiving_shop import ArchivingShop, format_moment, pass_a_second, with_archive
-from tests.lab.database_shop import DatabaseShop
 from tests.lab.orders import Orders, connect, find_writer, writing
 from tests.lab.shop import kill_in_turn
 from tests.support.waiting import eventually
@@ -25,8 +24,8 @@ Rows = set[tuple[int, int]]  # session and number
 
 
 @pytest.fixture(scope="module")
-def site(database_shop: DatabaseShop) -> Iterator[ArchivingShop]:
-    with with_archive(database_shop) as archiving:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ArchivingShop]:
+    with with_archive(tmp_path_factory.mktemp("shop")) as archiving:
         yield archiving
 
 

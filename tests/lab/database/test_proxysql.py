@@ -10,7 +10,7 @@ import pytest
 
 from tests.lab import proxysql
 from tests.lab.database_shop import DatabaseShop
-from tests.lab.orders import ADDRESS, connect, find_writer, writing
+from tests.lab.orders import connect, find_writer, writing
 from tests.lab.shop import Vm
 from tests.lab.wordpress_shop import Browser, shopping, told_of
 from tests.support.waiting import eventually
@@ -32,7 +32,7 @@ def await_health(shop: DatabaseShop) -> None:
 
 
 def find_vip_holder(shop: DatabaseShop) -> Vm:
-    (holder,) = [vm for vm in shop.tier("proxy") if f" {ADDRESS}/" in shop.ssh(vm, "ip -4 address")]
+    (holder,) = [vm for vm in shop.tier("proxy") if f" {shop.layout.database_vip}/" in shop.ssh(vm, "ip -4 address")]
     return holder
 
 

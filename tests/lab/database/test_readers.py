@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-import yaml
 
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.shop import Vm, kill_when, later
@@ -110,14 +109,11 @@ def test_the_shop_uses_tls_and_survives_a_password_rotation(shop: DatabaseShop) 
 
 
 def test_without_splitting_the_writer_serves_all_reads(shop: DatabaseShop) -> None:
-    document = yaml.safe_load(shop.layout.platform.read_text())
-    document["database"]["cluster"]["read_write_splitting"] = False
-    (off := shop.layout.platform.with_name("splitting-off.yaml")).write_text(yaml.safe_dump(document, sort_keys=False))
+    off = shop.platform_with({"database.cluster.read_write_splitting": False})
     with shopping(shop):
         try:
             shop.run("provision", "--yes", platform=off)
             assert find_readers(shop) == {"shop-db-1"}
         finally:
-            off.unlink()
             shop.do("provision", "--yes")
         await_readers(shop, 2, 3)

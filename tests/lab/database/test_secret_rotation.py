@@ -11,14 +11,14 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 
 import pytest
-import yaml
 
 from tests.lab.database_shop import DatabaseShop
-from tests.lab.real_lab import run_lab
 from tests.lab.shop import Run, Vm, kill_when
+from tests.lab.stages import restore
 from tests.lab.store_shop import store_is_whole
-from tests.lab.wordpress_shop import shop_of_site, shopping, uploading
+from tests.lab.wordpress_shop import shopping, uploading
 from tests.support.waiting import eventually
+from thems_jobs.lab.first_day import change_platform
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1800)]
 
@@ -27,19 +27,10 @@ AUTHORITY = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 
 
 
 @pytest.fixture(scope="module")
-def full_shop(database_shop: DatabaseShop) -> Iterator[DatabaseShop]:
-    """A shop that keeps its uploads in an object store, as `lab store` sets it up."""
-    shop, text = database_shop, database_shop.layout.platform.read_text()
-    try:
-        assert run_lab("store", "--dir", shop.layout.directory).returncode == 0
-        shop.do("template", "build", "store", "--yes")
-        shop.do("provision", "--yes")
-        with shop_of_site(shop):
-            yield shop
-    finally:
-        shop.end_runs()
-        shop.remove("store")
-        shop.layout.platform.write_text(text)
+def full_shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DatabaseShop]:
+    """A shop that keeps its uploads in object storage."""
+    with restore("uploads", tmp_path_factory.mktemp("shop")) as shop:
+        yield shop
 
 
 @contextmanager
@@ -93,9 +84,7 @@ def another_ssh_key(shop: DatabaseShop) -> Iterator[None]:
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
     assert "ssh.old_key_file" in shop.do("provision", "--yes", exit_code=4).said
     assert "rejected this SSH key" in " ".join(shop.do("doctor", exit_code=4).said.split())
-    document = yaml.safe_load(text)
-    document["ssh"]["old_key_file"] = old.name
-    platform.write_text(yaml.safe_dump(document, sort_keys=False))
+    change_platform(shop.layout, {"ssh.old_key_file": str(old)})
     yield
     platform.write_text(text)
     old.unlink()
@@ -161,7 +150,7 @@ def give_short_certificate(shop: DatabaseShop, vm: Vm) -> None:
     folder = "cd /etc/mysql/thems"
     request = shop.ssh(vm, f"sudo sh -ec '{folder}; openssl req -new -key key.pem -subj /CN={vm.name}'")
     authority = ["-CA", shop.layout.database_ca, "-CAkey", shop.layout.database_ca_key]
-    vip = yaml.safe_load(shop.layout.platform.read_text())["database"]["cluster"]["vip"]
+    vip = shop.layout.database_vip
     (names := shop.folder / "names.cnf").write_text(f"subjectAltName=IP:{vm.address},IP:{vip},IP:127.0.0.1\n")
     signed = subprocess.run(
         ["openssl", "x509", "-req", *authority, "-days", "30", "-extfile", names],

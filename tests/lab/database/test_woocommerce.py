@@ -3,7 +3,6 @@
 Each directory has `wordpress`, `woocommerce` and `storefront`, unpacked. The shop is updated from each to the next.
 """
 
-from collections.abc import Iterator
 from itertools import pairwise
 from pathlib import Path
 
@@ -12,7 +11,7 @@ import pytest
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.orders import connect
 from tests.lab.shop import later
-from tests.lab.wordpress_shop import Browser, edit, releases, shop_of_site, shopping
+from tests.lab.wordpress_shop import Browser, edit, install_shop, releases, shopping
 from tests.support.woocommerce import RELEASES
 
 pytestmark = [
@@ -21,14 +20,8 @@ pytestmark = [
 ]  # fmt: skip
 
 
-@pytest.fixture
-def shop(database_shop: DatabaseShop) -> Iterator[DatabaseShop]:
-    with shop_of_site(database_shop, "--parts", RELEASES[0]):
-        yield database_shop
-    database_shop.end_runs()
-
-
 def test_updates_an_event_and_a_rollback_succeed_while_customers_order(shop: DatabaseShop) -> None:
+    install_shop(shop, "--parts", RELEASES[0])
     assert "woocommerce" in Browser(shop).visit("GET", "/").text
     site = shop.layout.site / "site.yaml"
     for older, newer in pairwise(RELEASES):

@@ -97,4 +97,3 @@ def test_without_object_storage_an_upload_outlives_all_web_servers(shop: Databas
         shop.do("provision", "--replace", vm.name, "--yes")
     asked = f"curl -s -o /dev/null -w '%{{http_code}}' http://127.0.0.1{path}"
     assert {shop.ssh(vm, asked) for vm in shop.tier("web")} == {"200"}
-    shop.do("provision", "--replace", shop.tier("web")[-1].name, "--yes")  # later tests expect the first names

@@ -10,28 +10,28 @@ import pytest
 import requests
 
 from tests.lab.database_shop import DatabaseShop
-from tests.lab.store_shop import platform_with_uploads
-from tests.lab.wordpress_shop import Browser, paths_of, picture, shop_of_site, upload
+from tests.lab.stages import restore
+from tests.lab.wordpress_shop import Browser, paths_of, picture, upload
 from tests.support.waiting import eventually
+from thems_jobs.lab.first_day import change_platform
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1200)]
 
 
 @pytest.fixture(scope="module")
-def editor(database_shop: DatabaseShop) -> Iterator[Browser]:
-    """A logged-in editor of a shop whose uploads go to three storage nodes."""
-    shop = database_shop
-    platform = platform_with_uploads(shop)
-    try:
-        for command in (("template", "build", "store"), ("provision",)):
-            shop.run(*command, "--yes", platform=platform)
-        with shop_of_site(shop, platform=platform):
-            browser = Browser(database_shop)
-            browser.log_in(shop)
-            yield browser
-    finally:
-        shop.end_runs()
-        shop.remove("store")
+def database_shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DatabaseShop]:
+    """A shop whose uploads go to three storage nodes, and whose cached pages soon become stale."""
+    with restore("uploads", tmp_path_factory.mktemp("shop")) as shop:
+        change_platform(shop.layout, {"balancing.page_cache_ttl_s": 2})
+        shop.run("provision", "--yes")
+        yield shop
+
+
+@pytest.fixture(scope="module")
+def editor(database_shop: DatabaseShop) -> Browser:
+    browser = Browser(database_shop)
+    browser.log_in(database_shop)
+    return browser
 
 
 def look(shop: DatabaseShop, path: str) -> requests.Response:
@@ -61,8 +61,7 @@ def test_a_purged_image_is_deleted_everywhere(editor: Browser, database_shop: Da
     """All its sizes are removed, also from the cache of every load balancer."""
     shop, paths = database_shop, paths_of(upload(editor, "scarf.png", picture()).json())
     assert {look(shop, path).status_code for path in paths.values()} == {200}
-    platform = max(shop.folder.glob("platform-*.yaml"), key=lambda path: path.stat().st_mtime)
-    told = json.loads(shop.run("purge", paths["full"], "--yes", "--json", platform=platform).output)
+    told = json.loads(shop.run("purge", paths["full"], "--yes", "--json").output)
     assert {answer["who"] for answer in told if answer["has"] is False} == {vm.name for vm in shop.tier("balancer")}
     assert {look(shop, path).status_code for path in paths.values()} <= {403, 404}
 

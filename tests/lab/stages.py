@@ -1,0 +1,152 @@
+"""The platforms that lab tests start from: what `init` writes, provisioned up to a stage.
+
+A stage is built once for each day and state of the source, and cached as a snapshot of the lab. Each restore takes
+seconds and gives a lab of its own, so a test may break it and need not clean up.
+"""
+
+import fcntl
+import hashlib
+import os
+import shutil
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import cache
+from pathlib import Path
+
+import pytest
+
+from tests.lab import percona, proxysql
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.real_lab import CACHE, connect
+from tests.lab.terminal import Terminal, empty_cluster, open_with_all_parts
+from tests.support.go_programs import pause_timeout
+from tests.support.s3_server import install_minio
+from tests.support.sandbox import CHECKOUT
+from tests.support.waiting import eventually
+from thems_jobs.lab.layout import LabLayout
+
+SNAPSHOTS = CACHE / "snapshots"
+SOURCES = ("src", "resources", "tests/lab/stages.py", "tests/lab/terminal.py")
+SETTLE_S = 120  # from the boot of the last VM until all health checks pass, on two busy cores
+
+
+def _init(terminal: Terminal) -> None:
+    """Run `init` with the lab's options, which leave out object storage, monitoring and HTTPS."""
+    terminal.init()
+    if percona.IS_SELECTED:
+        percona.select_percona(terminal.layout)
+    if proxysql.PACKAGE:
+        proxysql.publish_proxysql(terminal.layout)
+        proxysql.select_proxysql(terminal.layout)
+
+
+@dataclass(frozen=True)
+class Stage:
+    """`commands` are those of thems-jobs. They follow `start`: another stage, or a function for an empty cluster."""
+
+    start: str | Callable[[Terminal], None]
+    commands: tuple[str, ...]
+
+
+STAGES = {
+    "templates": Stage(_init, ("template build",)),
+    "web": Stage("templates", ("provision balancer web",)),
+    "database": Stage("web", ("provision",)),
+    "wordpress": Stage("database", ("wordpress-update",)),
+    "seaweedfs": Stage("templates", ("lab store", "template build store", "provision store")),
+    "uploads": Stage("seaweedfs", ("up",)),
+    "minio": Stage("templates", ("lab store --flavour minio", "template build", "provision store balancer")),
+    "minio-database": Stage("minio", ("provision",)),
+    "logs": Stage("templates", ("lab log-server", "template build", "provision balancer web monitor")),
+    "zabbix": Stage("templates", ("lab zabbix", "template build", "provision")),
+    "everything": Stage(open_with_all_parts, ("backup",)),  # until the first backup, an alert is due
+}
+
+
+@contextmanager
+def restore(stage: str, folder: Path) -> Iterator[DatabaseShop]:
+    """Yield a running platform at a stage, in `folder`. THEMS_TEST_LAB names a running lab to use instead."""
+    if os.geteuid() != 0:
+        pytest.skip("lab VMs need root: mounts, network namespaces, control groups")
+    with ExitStack() as stack:
+        if running := os.environ.get("THEMS_TEST_LAB"):
+            layout = LabLayout(Path(running))
+        else:
+            layout = stack.enter_context(_start(stage, folder)).layout
+        shop = DatabaseShop(layout, connect(layout), folder)
+        stack.callback(shop.end_runs)
+        yield shop
+
+
+@contextmanager
+def _start(stage: str, folder: Path) -> Iterator[Terminal]:
+    with _hold_snapshots() as snapshots:
+        with pause_timeout():  # a build falls on whichever test comes first, and its runs have their own timeouts
+            _build(stage, snapshots)
+        terminal = Terminal(LabLayout(folder / "lab"))
+        terminal.layout.directory.mkdir()
+        terminal.run(f"thems-jobs lab up --snapshot {snapshots / stage}")
+        try:
+            _await_backends(DatabaseShop(terminal.layout, connect(terminal.layout), folder))
+            yield terminal
+        finally:
+            terminal.run("thems-jobs lab down")
+
+
+def _await_backends(shop: DatabaseShop) -> None:
+    """Wait until the load balancers and proxies report all backends as up, and one of each holds its VIP."""
+
+    def is_ready(tier: str) -> bool:
+        views = [shop.table(vm) for vm in shop.tier(tier)]
+        assert all(server["state"] == "up" for view in views for server in view["servers"].values()), views
+        return not views or sum(bool(view["holds"]) for view in views) == 1
+
+    tiers = ("balancer",) if proxysql.PACKAGE else ("proxy", "balancer")  # ProxySQL has no backend list
+    eventually(lambda: all(map(is_ready, tiers)), "the restored platform does not serve", SETTLE_S)
+
+
+def _build(name: str, snapshots: Path) -> None:
+    """Take the snapshot of a stage unless it exists. Another process that needs it meanwhile waits."""
+    stage = STAGES[name]
+    if name == "minio":
+        install_minio()  # skips without micromamba
+    with (snapshots / f"{name}.lock").open("w") as lock, tempfile.TemporaryDirectory() as scratch:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if (snapshots / name).exists():
+            return
+        start, folder = stage.start, Path(scratch)
+        with _start(start, folder) if isinstance(start, str) else empty_cluster(folder, "shared") as terminal:
+            if callable(start):
+                start(terminal)
+            for command in stage.commands:
+                terminal.run(f"thems-jobs {command}" if command.startswith("lab ") else f"thems-jobs {command} --yes")
+            terminal.run(f"thems-jobs lab down --snapshot {snapshots / name}")
+
+
+@contextmanager
+def _hold_snapshots() -> Iterator[Path]:
+    """Yield the directory of the current snapshots. Delete the others, unless a test still uses them."""
+    current = SNAPSHOTS / _identify_source()
+    SNAPSHOTS.mkdir(parents=True, exist_ok=True)
+    with current.with_suffix(".lock").open("w") as held:
+        fcntl.flock(held, fcntl.LOCK_SH)
+        current.mkdir(exist_ok=True)
+        for other in (path for path in SNAPSHOTS.iterdir() if path.is_dir() and path != current):
+            with suppress(BlockingIOError), other.with_suffix(".lock").open("w") as lock:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                shutil.rmtree(other, ignore_errors=True)
+        yield current
+
+
+@cache
+def _identify_source() -> str:
+    """Return a digest of all that decides what a stage is. It has the date, because backups and templates age."""
+    digest = hashlib.sha256(f"{datetime.now(UTC).date()} {percona.IS_SELECTED} {proxysql.PACKAGE}".encode())
+    for source in (CHECKOUT / name for name in SOURCES):
+        for file in sorted(filter(Path.is_file, (source, *source.rglob("*")))):
+            if "__pycache__" not in file.parts:
+                digest.update(bytes(file.relative_to(CHECKOUT)) + file.read_bytes())
+    return digest.hexdigest()[:8]
