@@ -56,7 +56,11 @@ def mount_disk(disk: Path, root: Path) -> None:
     if not lower or not (disk / "upper").is_dir():
         raise GuestError(f"no bootable device: disk '{disk.name}' is empty")
     root.mkdir(parents=True, exist_ok=True)
-    options = f"lowerdir={':'.join(lower)},upperdir={disk}/upper,workdir={disk}/work,redirect_dir=on,index=off"
+    # `volatile` skips fsync: the host's page cache outlives a VM's power cut, and no lab outlives the host. The kernel
+    # leaves a marker that would refuse the next mount. See its Documentation/filesystems/overlayfs.rst.
+    shutil.rmtree(disk / "work" / "work" / "incompat", ignore_errors=True)
+    layers = f"lowerdir={':'.join(lower)},upperdir={disk}/upper,workdir={disk}/work"
+    options = f"{layers},redirect_dir=on,index=off,volatile"
     command = ["mount", "-t", "overlay", "-o", options, "lab-disk", str(root)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:

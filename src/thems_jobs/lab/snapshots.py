@@ -19,9 +19,10 @@ from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.layout import LabLayout
 
 INDEX = "snapshot.json"
-# By tier. Each group starts after the one before, so that no service misses another and Zabbix sees no outage.
-# Other VMs start last. A shutdown has the reverse order.
-BOOT_ORDER = (("db", "store", "proxy"), ("web", "balancer"))
+# By tier. Each group starts after the one before, and the database beside them. Other VMs start last, so that Zabbix
+# sees no outage. A shutdown has the reverse order.
+BOOT_ORDER = (("store", "proxy"), ("web", "balancer"))
+AWAIT_SYNC = "until curl --silent --fail http://127.0.0.1:9200/; do sleep 0.2; done"
 # Galera does not restart by itself. This line of tmpfiles.d(5) makes one member bootstrap at its next boot.
 BOOTSTRAP_FILE = "/etc/tmpfiles.d/lab-bootstrap.conf"
 BOOTSTRAP = "f /run/mariadb-wsrep-new-cluster - - - - _WSREP_NEW_CLUSTER=--wsrep-new-cluster"
@@ -58,6 +59,7 @@ def take_snapshot(layout: LabLayout, client: RootClient, folder: Path, report: R
         lower.write_text(lower.read_text().replace(f"{layout.directory}/state/", f"{folder}/state/"))
     index = {"directory": str(layout.directory), "running": [asdict(vm) for vm in running]}
     (new.directory / INDEX).write_text(json.dumps(index, indent=1) + "\n")
+    _run("sync", "--file-system", new.directory)  # a snapshot does outlive the host
     new.directory.rename(folder)
 
 
@@ -80,11 +82,24 @@ def restore_files(layout: LabLayout, folder: Path) -> list[RunningVm]:
 
 def start_vms(client: RootClient, vms: Sequence[RunningVm], report: Report) -> None:
     """Start the VMs of a snapshot, and wait until they have booted. Raise LabError on failure."""
-    for group in _group(vms):
-        report(f"starting {', '.join(vm.name for vm in group)}")
-        _for_each(client.boot, group)
-    for first in _list_members(vms)[:1]:
-        client.run_in_guest(first.path, ["rm", BOOTSTRAP_FILE])
+    *groups, others = _group(vms)
+    with ThreadPoolExecutor(1) as thread:
+        cluster = thread.submit(_start_members, client, _list_members(vms), report)
+        for group in groups:
+            _for_each("starting", client.boot, group, report)
+        cluster.result()
+    _for_each("starting", client.boot, others, report)
+
+
+def _start_members(client: RootClient, members: Sequence[RunningVm], report: Report) -> None:
+    """Start Galera's members in turn.
+
+    With MariaDB 11.8, a joiner gave up that met the first member while it started. Of two joiners, one failed its IST.
+    """
+    for member in members:
+        report(f"starting {member.name}")
+        client.boot(member.path)
+        client.run_in_guest(member.path, ["sh", "-c", f"{AWAIT_SYNC}; rm -f {BOOTSTRAP_FILE}"])
 
 
 def _shut_down(client: RootClient, vms: Sequence[RunningVm], report: Report) -> None:
@@ -92,10 +107,8 @@ def _shut_down(client: RootClient, vms: Sequence[RunningVm], report: Report) -> 
     members = _list_members(vms)
     for first in members[:1]:
         client.run_in_guest(first.path, ["sh", "-c", f"echo '{BOOTSTRAP}' > {BOOTSTRAP_FILE}"])
-    others = _group([vm for vm in vms if vm not in members])
-    for group in reversed([*([member] for member in members), *others]):
-        report(f"shutting down {', '.join(vm.name for vm in group)}")
-        _for_each(partial(client.shut_down, force=False), group)
+    for group in reversed([*([member] for member in members), *_group(vms)]):
+        _for_each("shutting down", partial(client.shut_down, force=False), group, report)
 
 
 def _list_running(client: RootClient) -> list[RunningVm]:
@@ -114,15 +127,20 @@ def _list_members(vms: Sequence[RunningVm]) -> list[RunningVm]:
 
 
 def _group(vms: Sequence[RunningVm]) -> list[list[RunningVm]]:
-    """Return the VMs in BOOT_ORDER, without empty groups."""
-    groups = [[vm for vm in vms if vm.tier in tiers] for tiers in BOOT_ORDER]
-    groups.append([vm for vm in vms if not any(vm in group for group in groups)])
-    return [group for group in groups if group]
+    """Return the VMs of each group in BOOT_ORDER, and then all others that are not Galera's members."""
+    named = {"db", *(tier for tiers in BOOT_ORDER for tier in tiers)}
+    return [
+        *([vm for vm in vms if vm.tier in tiers] for tiers in BOOT_ORDER),
+        [vm for vm in vms if vm.tier not in named],
+    ]
 
 
-def _for_each(act: Callable[[str], None], vms: Sequence[RunningVm]) -> None:
-    with ThreadPoolExecutor(len(vms)) as pool:
-        list(pool.map(act, [vm.path for vm in vms]))
+def _for_each(doing: str, act: Callable[[str], None], vms: Sequence[RunningVm], report: Report) -> None:
+    """Call `act` with the paths of all VMs at once."""
+    if vms:
+        report(f"{doing} {', '.join(vm.name for vm in vms)}")
+        with ThreadPoolExecutor(len(vms)) as pool:
+            list(pool.map(act, [vm.path for vm in vms]))
 
 
 def _list_files(layout: LabLayout) -> list[Path]:
@@ -140,7 +158,7 @@ def _copy(paths: Iterable[Path], folder: Path) -> None:
 
 
 def _run(*command: str | Path) -> None:
-    """Run cp or mv. Unlike shutil, they keep overlayfs' whiteouts."""
+    """Run a command. Unlike shutil, cp and mv keep overlayfs' whiteouts."""
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
         raise LabError(f"{command[0]} failed: {done.stderr.strip()[-300:]}")

@@ -127,7 +127,7 @@ def _print_next(layout: LabLayout, is_new: bool = True) -> None:
 
 
 def _print_progress(began: float, line: str) -> None:
-    print(f"{time.monotonic() - began:6.1f} s  {line}", file=sys.stderr, flush=True)
+    print(f"{time.monotonic() - began:6.1f} s  {line}\n", end="", file=sys.stderr, flush=True)  # one write, for threads
 
 
 @app.command()
