@@ -18,6 +18,7 @@ from tests.payu.shops import Shop, describe_keys
 from tests.support.sampling import WHOLE, count_examples
 
 pytestmark = [pytest.mark.woocommerce, pytest.mark.timeout(7200)]
+BATCHES = 4  # make test-all runs each in its own shard
 HELD, OPEN = "WAITING_FOR_CONFIRMATION", ("NEW", "PENDING")
 CUSTOM_STATUS = """<?php add_action('init', fn() => register_post_status('wc-shipped'));
 add_filter('wc_order_statuses', fn($all) => $all + ['wc-shipped' => 'Shipped']);
@@ -208,12 +209,13 @@ class History:
         assert from_shop <= self.asked_back, f"a refund was paid twice: {story}"
 
 
-def test_the_books_match_or_the_order_is_flagged(shop: Shop, payu: PayU) -> None:
+@pytest.mark.parametrize("batch", range(BATCHES))
+def test_the_books_match_or_the_order_is_flagged(shop: Shop, payu: PayU, batch: int) -> None:
     plugin, seen = shop.home / "site" / "wp-content" / "mu-plugins" / "shipped.php", Counter[str]()
     plugin.parent.mkdir(exist_ok=True)
     plugin.write_text(CUSTOM_STATUS)
     first, failures = int(os.environ.get("THEMS_SEED") or (random.randrange(10**9) if WHOLE else 0)), []
-    for seed in range(first, first + count_examples(40)):
+    for seed in range(first + batch, first + count_examples(40), BATCHES):
         history = History(shop, payu, seed)
         try:
             history.run()

@@ -5,14 +5,17 @@ from dataclasses import dataclass
 from pathlib import Path
 
 LIMIT_S = 20 * 60
-# Each test file below these is a shard, because it builds a lab or measures the whole computer.
-BY_FILE = ("lab", "bench")
+# Each test file below these is a shard, because it starts a lab or a shop, or measures the whole computer.
+BY_FILE = ("lab", "bench", "payu")
 EXTERNAL = ("jenkins", "s3")  # they change a system of the user's
 # Into how many shards pytest-split divides those that would exceed LIMIT_S.
 SPLITS = {
-    "integration/jobs": 2, "integration/roles": 4, "simulation": 6, "payu": 2,
-    "lab/test_fault_matrix.py": 13, "lab/test_kill.py": 3, "lab/test_minio.py": 2, "lab/test_store.py": 3,
-    "lab/database/test_database_kill.py": 2, "lab/database/test_wordpress_faults.py": 2,
+    "integration/jobs": 2, "integration/roles": 4, "simulation": 6, "payu/test_books.py": 4,
+    "lab/test_customize.py": 2, "lab/test_fault_matrix.py": 13, "lab/test_kill.py": 2, "lab/test_logs.py": 2,
+    "lab/test_minio.py": 4, "lab/test_monitoring.py": 3, "lab/test_store.py": 4,
+    "lab/database/test_database_kill.py": 2, "lab/database/test_database_upgrade.py": 2,
+    "lab/database/test_point_in_time.py": 6, "lab/database/test_secret_rotation.py": 3,
+    "lab/database/test_wordpress_faults.py": 4,
 }  # fmt: skip
 # They run against MinIO, and again against SeaweedFS.
 S3_TESTS = (
@@ -57,8 +60,7 @@ def _find_path(file: Path) -> str:
 
 
 def _split(path: str) -> Iterator[Shard]:
-    is_serial = path.startswith((*BY_FILE, "payu"))
-    arguments = (f"tests/{path}", *(() if is_serial else ("-n", "2", "--dist", "loadfile")))
+    arguments = (f"tests/{path}", *(() if path.startswith(BY_FILE) else ("-n", "2", "--dist", "loadfile")))
     if path not in SPLITS:
         yield Shard(path, arguments)
     for group in range(1, SPLITS.get(path, 0) + 1):
