@@ -9,6 +9,7 @@ from typing import Any, cast
 
 from tests.simulation.clock import Killed, VirtualClock
 from tests.simulation.invariants_databases import DatabaseMonitor
+from tests.simulation.platforms import draft_for_schedules
 from tests.simulation.schedules_databases import (
     PROXIES,
     database_odds,
@@ -57,23 +58,17 @@ from thems_jobs.core.machines.image import write_image_stamp
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.record import Claim, Record, read, write
 from thems_jobs.core.schema.platform import (
-    Balancing,
-    Health,
-    Network,
     Platform,
-    ProxmoxConfig,
-    SshConfig,
-    Template,
-    Tier,
     Timeouts,
     get_vmid_range,
+    list_addresses,
 )
 from thems_jobs.errors import ThemsError
 from thems_jobs.jobs import os_rollback, os_upgrade, provision, scale
 from thems_jobs.ops.clients import Clients, DatabaseClients
 from thems_jobs.run.runner import Options, run
 
-ROLES = {tier: f"role-of-{tier}" for tier in ("web", "lb", "db", "proxy")}
+ROLES = {tier: f"role-of-{tier}" for tier in ("web", "balancer", "db", "proxy")}
 TIMEOUTS = Timeouts(clone_s=120, boot_s=60, converge_s=300, health_check_s=30, drain_s=60, stop_s=60,
                     destroy_s=60, gate_s=30, state_transfer_s=600)  # fmt: skip
 CHANGED_EVERY = 4  # every nth schedule starts with a changed database password
@@ -88,18 +83,15 @@ class Broken(AssertionError):
 
 
 def make_platform(chance: random.Random) -> Platform:
+    """Return the load balancers and web servers of `init`, on one to three nodes, with small bounds and timeouts."""
     minimum = chance.randint(1, 2)
     baseline = minimum + chance.randint(0, 1)
-    template = Template("debian", 900, "shared")
-    web = Tier("web", template, minimum, baseline, baseline + 3, 2, 1024, 8, "1100-1119",
-               Network("vmbr0", "10.77.1.11-10.77.1.20", 16), Health(80), php_workers=4)  # fmt: skip
-    lb = Tier("balancer", template, 1, 2, 2, 1, 512, 4, "1200-1209",
-              Network("vmbr0", "10.77.2.11-10.77.2.16", 16), Health(8080))  # fmt: skip
-    nodes = tuple(f"pve{n + 1}" for n in range(chance.randint(1, 3)))
-    proxmox = ProxmoxConfig(("https://10.77.0.1:8006",), "thems@pve!jobs", "token", "shop", 1000, nodes, None,
-                      chance.randint(1, 4))  # fmt: skip
-    balancing = Balancing("10.77.0.10", 51, "lb", "web")
-    return Platform("shop", proxmox, SshConfig("thems", "key"), balancing, {"web": web, "lb": lb}, timeouts=TIMEOUTS)
+    platform = draft_for_schedules(chance.randint(1, 3))
+    web = replace(platform.tiers["web"], minimum=minimum, baseline=baseline, maximum=baseline + 3)
+    return replace(
+        platform, tiers={"web": web, "balancer": platform.tiers["balancer"]}, database=None, shop=None,
+        proxmox=replace(platform.proxmox, clones_per_storage=chance.randint(1, 4)), timeouts=TIMEOUTS,
+    )  # fmt: skip
 
 
 @dataclass
@@ -245,13 +237,13 @@ class Schedule:
         self.world.vms[900] = Vm(900, "debian", nodes[0], pool, template=True, created_at=long_ago)
         text = write(Record(claims=claims), self.platform.name)
         self.world.vms[1000] = Vm(1000, "shop-record", nodes[0], pool, text, created_at=long_ago)
-        counts = {"web": web, "lb": balancers, "db": databases, "proxy": PROXIES if databases else 0}
+        counts = {"web": web, "balancer": balancers, "db": databases, "proxy": PROXIES if databases else 0}
         for tier, count in counts.items():
             for number in range(1, count + 1):
                 self._furnish_machine(tier, number, nodes[number % len(nodes)], long_ago)
         table = {vm.name: (f"{vm.address}:80", 100) for vm in self.ours() if find_tier(self.platform, vm.name) == "web"}
         for vm in self.ours():
-            if find_tier(self.platform, vm.name) == "lb":
+            if find_tier(self.platform, vm.name) == "balancer":
                 vm.table = dict(table)
         furnish_databases(self.world)
         self.world.check, self.world.before = self.monitor.check, self.monitor.before
@@ -274,7 +266,8 @@ class Schedule:
     def furnish_idle(self, tier: str, count: int, hours: float, phase: Phase = Phase.KEPT) -> None:
         """Add stopped VMs under unused names: VMs retained by an OS upgrade `hours` ago, or standby VMs."""
         nodes, at, taken = self.platform.proxmox.nodes, self.clock.now() - hours * 3600, {vm.name for vm in self.ours()}
-        names = (format_machine_name(self.platform, tier, number) for number in itertools.count(1))
+        numbers = range(1, len(list_addresses(self.platform.tiers[tier].network)) + 1)
+        names = (format_machine_name(self.platform, tier, number) for number in numbers)
         for name in itertools.islice((name for name in names if name not in taken), count):
             number = parse_machine_number(name)
             self._furnish_machine(tier, number, nodes[number % len(nodes)], at - 86400)
@@ -376,7 +369,7 @@ class Schedule:
         """The expected configuration digest of each tier. It includes the database password once that has changed."""
         if self.world.password == "first":
             return ROLES
-        return {tier: f"{role}+{self.world.password}" if tier != "lb" else role for tier, role in ROLES.items()}
+        return {tier: f"{role}+{self.world.password}" if tier != "balancer" else role for tier, role in ROLES.items()}
 
     def _note(self, token: str, step: Any) -> None:
         self.trace(f"{self.clock.now():.1f} {token}: {step.outcome} {step.key} {step.detail}")
@@ -436,7 +429,7 @@ class Schedule:
                 if vm.name in wish.gone or vm.key in wish.gone:
                     raise Broken(f"{vm.name} was to be replaced")
         serving = {vm.name: (f"{vm.address}:80", 100) for vm in self.in_use("web")}
-        for vm in self.in_use("lb"):
+        for vm in self.in_use("balancer"):
             if vm.table != serving:
                 raise Broken(f"the table of {vm.name} is {vm.table}, expected {serving}")
         for vm in (*self.kept(), *self.ready()):
@@ -456,7 +449,7 @@ class Schedule:
     def obstacle(self) -> str:
         """Return a permanent fault that blocks every further run, or "" if there is none."""
         for vm in self.world.vms.values():
-            if vm.vmid in self.monitor.foreign and (vm.vmid in range(1100, 1420) or vm.name != "postgres"):
+            if vm.vmid in self.monitor.foreign and (vm.vmid in range(1100, 1500) or vm.name != "postgres"):
                 return f"unmanaged VM {vm.vmid} conflicts with the platform"
             if vm.running and vm.ready_at == float("inf"):
                 return f"{vm.name} never boots"
@@ -489,7 +482,7 @@ def schedule_of(seed: int, trace: Callable[[str], None] = lambda _line: None) ->
     if platform.database and chance.random() < 0.35:
         schedule.calm_at = disturb(schedule.world, chance, trace)
     if chance.random() < 0.3 and not schedule.kept():
-        for tier in ("web", "lb"):
+        for tier in ("web", "balancer"):
             schedule.furnish_idle(tier, chance.randint(0, 4), chance.choice((1, 30)))
         schedule.monitor.check()
     if seed % READY_EVERY == 2 and not schedule.kept():
@@ -596,10 +589,10 @@ def _begin(schedule: Schedule) -> Wish:
         return _begin_rollback(schedule)
     if kind == "upgrade":
         schedule.with_newer_template()
-        return upgrade_wish("web", "lb")
+        return upgrade_wish("web", "balancer")
     if kind == "replace":
         return provision_wish(platform, f"shop-web-{chance.randint(1, tier.baseline)}")
-    return provision_wish(platform, f"shop-lb-{chance.randint(1, 2)}")
+    return provision_wish(platform, f"shop-balancer-{chance.randint(1, 2)}")
 
 
 def upgrade_wish(*tiers: str) -> Wish:
@@ -614,11 +607,11 @@ def _begin_rollback(schedule: Schedule) -> Wish:
     new = [vm for vm in schedule.ours() if chance.random() < 0.8] or schedule.ours()
     for vm in new:
         schedule.restamp(vm, image=build)
-    for tier in ("web", "lb"):
+    for tier in ("web", "balancer"):
         replaced = sum(find_tier(schedule.platform, vm.name) == tier for vm in new)
         schedule.furnish_idle(tier, chance.randint(min(1, replaced), replaced), chance.uniform(0, 30))
     return Wish("os-rollback", lambda platform, clients: os_rollback.job(platform, os_rollback.Parameters(), clients),
-                ("web", "lb"), tuple(vm.key for vm in new))  # fmt: skip
+                ("web", "balancer"), tuple(vm.key for vm in new))  # fmt: skip
 
 
 def _begin_with_databases(schedule: Schedule) -> Wish:

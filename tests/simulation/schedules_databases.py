@@ -4,35 +4,24 @@ import random
 from collections.abc import Callable
 from dataclasses import replace
 
+from tests.simulation.platforms import draft_for_schedules
 from tests.simulation.world import Odds, Vm, World
 from thems_jobs.core.machines.identity import find_tier, format_machine_name, get_address
-from thems_jobs.core.schema.database import Application, BackupConfig, Database, DatabaseCluster
-from thems_jobs.core.schema.platform import Health, Network, Platform, Tier
+from thems_jobs.core.schema.database import BackupConfig
+from thems_jobs.core.schema.platform import Platform
 
-CLUSTER = DatabaseCluster(
-    "db",
-    "proxy",
-    "10.77.0.20",
-    52,
-    "ca.pem",
-    "ca.key",
-    "password",
-    Application("shop", "shop", "shop-password"),
-    backup=BackupConfig("/srv/backups", max_age_s=300.0),
-)
 PROXIES = 2
 
 
 def with_databases(platform: Platform, chance: random.Random) -> Platform:
     """Return the platform with a database cluster of three or five members behind two proxies."""
-    template = platform.tiers["web"].template
-    baseline = chance.choice((3, 3, 3, 5))
-    database = Tier("database", template, 3, baseline, 7, 1, 1024, 16, "1300-1319",
-                    Network("vmbr0", "10.77.3.11-10.77.3.20", 16), Health(9200))  # fmt: skip
-    proxy = Tier("proxy", template, 1, PROXIES, PROXIES, 1, 512, 4, "1400-1409",
-                 Network("vmbr0", "10.77.4.11-10.77.4.16", 16), Health(9201))  # fmt: skip
-    tiers = {**platform.tiers, "db": database, "proxy": proxy}
-    return replace(platform, tiers=tiers, database=Database(500, cluster=CLUSTER))
+    whole = draft_for_schedules(len(platform.proxmox.nodes))
+    assert whole.database
+    assert whole.database.cluster
+    cluster = replace(whole.database.cluster, ca_file="ca.pem", backup=BackupConfig("/srv/backups", max_age_s=300.0))
+    database = replace(whole.tiers["db"], baseline=chance.choice((3, 3, 3, 5)))
+    tiers = {**platform.tiers, "db": database, "proxy": whole.tiers["proxy"]}
+    return replace(platform, tiers=tiers, database=replace(whole.database, cluster=cluster))
 
 
 def furnish_databases(world: World) -> None:

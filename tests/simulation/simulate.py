@@ -1,4 +1,4 @@
-"""Run many schedules, or trace one step by step: python tests/simulation/simulate.py --help."""
+"""Run many schedules, or trace one step by step: python -m tests.simulation.simulate --help."""
 
 import argparse
 import logging
@@ -13,7 +13,7 @@ SLICE = 50  # schedules per task of a worker process
 
 
 def reproduce(seed: int) -> str:
-    return f"python tests/simulation/simulate.py --seed {seed}"
+    return f"python -m tests.simulation.simulate --seed {seed}"
 
 
 def play(first: int, count: int) -> tuple[int, list[str]]:

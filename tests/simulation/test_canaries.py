@@ -81,7 +81,7 @@ def halted(schedule: Schedule, wish: Wish, reference: str, **how: bool) -> Outco
     return outcome
 
 
-@pytest.mark.parametrize("tier", ["lb", "proxy", "web", "db"])
+@pytest.mark.parametrize("tier", ["balancer", "proxy", "web", "db"])
 def test_a_canary_that_cannot_do_its_tiers_work_gets_no_traffic(tier: str) -> None:
     schedule = open_shop()
     before, active, schedule.world.is_faulty = images(schedule), list_active(schedule), is_new
@@ -90,13 +90,15 @@ def test_a_canary_that_cannot_do_its_tiers_work_gets_no_traffic(tier: str) -> No
     assert (promotion_of(schedule), list_active(schedule)) == (Promotion.REJECTED, active)
     actions = [step.action for step in outcome.steps]
     assert "add-backend" not in actions[: actions.index("reject")]
-    if tier in ("lb", "proxy"):
+    if tier in ("balancer", "proxy"):
         assert "switch-off" in actions, "while it runs, it can take the VIP"
     done(schedule, upgrade_wish(tier))
     assert images(schedule) == before
 
 
-@pytest.mark.parametrize(("tier", "reason"), [("lb", "so does that of shop-lb-1"), ("db", "fails before the upgrade")])
+@pytest.mark.parametrize(
+    ("tier", "reason"), [("balancer", "so does that of shop-balancer-1"), ("db", "fails before the upgrade")]
+)
 def test_a_template_is_not_rejected_for_a_fault_that_the_old_vms_share(tier: str, reason: str) -> None:
     schedule = open_shop()
     schedule.world.is_faulty = lambda vm: f"-{tier}-" in vm.name
@@ -132,11 +134,13 @@ def test_errors_for_a_second_after_the_failover_reject_nothing() -> None:
     schedule, began = open_shop(), dict[str, float]()
     old, now = list_active(schedule)[0], schedule.clock.now
     schedule.world.is_faulty = lambda _vm: old not in list_active(schedule) and now() < began.setdefault("", now()) + 1
-    done(schedule, upgrade_wish("lb"))
+    done(schedule, upgrade_wish("balancer"))
     assert began
 
 
-@pytest.mark.parametrize(("tier", "after_s"), [("lb", 0), ("lb", 40), ("proxy", 0), ("proxy", 40), ("db", 0)])
+@pytest.mark.parametrize(
+    ("tier", "after_s"), [("balancer", 0), ("balancer", 40), ("proxy", 0), ("proxy", 40), ("db", 0)]
+)
 def test_the_traffic_moves_back_if_the_shop_fails_after_the_failover(tier: str, after_s: float) -> None:
     schedule = open_shop()
     before, active = images(schedule), list_active(schedule)
@@ -163,10 +167,10 @@ def test_a_run_that_was_killed_after_the_failover_checks_the_shop_before_the_old
             faults.kill_at = schedule.last.calls + 1
 
     schedule.trace = kill_on_standby
-    assert schedule.run(upgrade_wish("lb"), faults) is None
+    assert schedule.run(upgrade_wish("balancer"), faults) is None
     schedule.world.is_faulty = is_new
     schedule.clock.pass_by(TIMEOUTS.lease_s + 600)
-    halted(schedule, upgrade_wish("lb"), "failover-failed")
+    halted(schedule, upgrade_wish("balancer"), "failover-failed")
     assert list_active(schedule)[0] is old
 
 
@@ -181,8 +185,8 @@ def test_provision_also_moves_the_vip_back() -> None:
 def replace_standby(check: Callable[[bool], str]) -> Outcome:
     """Replace the standby load balancer. `check` is the shop check, given whether the new VM exists."""
     schedule = open_shop()
-    schedule.shop_check = lambda _settings: check(any(vm.name == "shop-lb-3" for vm in schedule.ours()))
-    outcome = schedule.run(provision_wish(schedule.platform, "shop-lb-2"))
+    schedule.shop_check = lambda _settings: check(any(vm.name == "shop-balancer-3" for vm in schedule.ours()))
+    outcome = schedule.run(provision_wish(schedule.platform, "shop-balancer-2"))
     assert outcome is not None
     return outcome
 

@@ -32,7 +32,7 @@ def schedule_with_room(*machines: int) -> Schedule:
 def test_waves_of_clones_do_not_overcommit_a_node(others: int) -> None:
     """Unmanaged VMs count too."""
     schedule = schedule_with_room(4 + others, 2)
-    options = {"memory": "1024", "cores": "2"}
+    options = {"memory": str(schedule.platform.tiers["web"].memory_mib), "cores": "2"}
     for number in range(others):
         schedule.world.vms[7000 + number] = Vm(7000 + number, "postgres", "pve1", "other", options=options)
     before = {vm.vmid for vm in schedule.ours()}

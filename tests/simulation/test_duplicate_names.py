@@ -63,7 +63,7 @@ def test_a_container_with_a_platform_vmid_or_name_is_unmanaged(vmid: int, name: 
     assert refused(schedule, wish) == [("unmanaged-vm", f"VM {vmid} ({name})", "it is a container")]
 
 
-@pytest.mark.parametrize(("vmid", "name", "tier"), [(1300, "shop-cache-1", "cache"), (1110, "shop-web-11", "web")])
+@pytest.mark.parametrize(("vmid", "name", "tier"), [(1300, "shop-cache-1", "cache"), (1110, "shop-web-90", "web")])
 def test_an_undeclared_vm_is_unmanaged(vmid: int, name: str, tier: str) -> None:
     """Its tier was removed or renamed, or the tier's IP range was reduced."""
     schedule = Schedule(make_platform(random.Random(2)), random.Random(0))

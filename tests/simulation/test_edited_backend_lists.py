@@ -98,7 +98,7 @@ def test_another_order_does_not_stop_a_member_from_leaving(taken_out: tuple[str,
 
 def test_a_backend_without_a_vm_is_removed_from_a_load_balancer() -> None:
     schedule, _ = platform_at_rest()
-    balancer = machines(schedule.world, "lb")[0]
+    balancer = machines(schedule.world, "balancer")[0]
     before = dict(balancer.table)
     balancer.table["shop-web-9"] = ("10.77.1.19:80", 100)
     assert runs_until_done(schedule, provision_wish(schedule.platform)) == 1

@@ -96,10 +96,12 @@ def test_a_moved_event_scales_in_and_a_manual_claim_stays() -> None:
 def test_cron_warns_ahead_of_events_that_do_not_fit_together_and_claims_the_first() -> None:
     shop = Shop()
     platform = shop.schedule.platform
-    wide = replace(platform.tiers["lb"], maximum=6, memory_mib=30400)
-    shop.schedule.platform = shop.schedule.world.platform = replace(platform, tiers=platform.tiers | {"lb": wide})
+    network = platform.tiers["balancer"].network
+    network = replace(network, addresses=f"{network.addresses.partition('-')[0]}-192.0.2.80")
+    wide = replace(platform.tiers["balancer"], maximum=6, memory_mib=31168, network=network)
+    shop.schedule.platform = shop.schedule.world.platform = replace(platform, tiers=platform.tiers | {"balancer": wide})
     sale = replace(shop.event("sale", 600, 7 * 86400, 6), tiers={"web": 6})
-    launch = replace(shop.event("launch", 3 * 86400, 86400, 0), tiers={"lb": 6})
+    launch = replace(shop.event("launch", 3 * 86400, 86400, 0), tiers={"balancer": 6})
     assert shop.cron(launch).exit is ExitCode.OK
     (warning,) = shop.cron(sale, launch).warnings
     assert warning.startswith("Event launch (2027-01-18 08:00 UTC) would not fit beside sale: tier web")

@@ -37,7 +37,7 @@ def replacement(schedule: Schedule) -> Wish:
 
 def replacement_of_a_balancer(schedule: Schedule) -> Wish:
     schedule.furnish(2, 2)
-    return provision_wish(schedule.platform, "shop-lb-1")
+    return provision_wish(schedule.platform, "shop-balancer-1")
 
 
 def databases_up(schedule: Schedule) -> Wish:

@@ -40,7 +40,7 @@ def test_the_report_does_not_show_it_as_serving(tier: str, counts: tuple[int, in
     assert report.count_serving_by_tier(healthy.after, outcome.after)[tier] == counts
 
 
-@pytest.mark.parametrize(("tier", "query"), [("lb", "fetch_states"), ("proxy", "fetch_proxy_states")])
+@pytest.mark.parametrize(("tier", "query"), [("balancer", "fetch_states"), ("proxy", "fetch_proxy_states")])
 def test_it_is_not_queried_until_it_has_started(tier: str, query: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """On lab VMs, SSH to a stopped proxy took 10 s to fail, in each observation."""
     schedule, queried, fetch = cluster(0), set[str](), getattr(BalancersOfRun, query)

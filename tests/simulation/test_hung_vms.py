@@ -68,7 +68,7 @@ def test_the_standby_vm_starts_at_once_and_the_hung_one_is_removed(job: str) -> 
     assert outcome.ended_at - outcome.started_at < TIMEOUTS.stop_s
 
 
-@pytest.mark.parametrize("tier", ["web", "lb", "proxy"])
+@pytest.mark.parametrize("tier", ["web", "balancer", "proxy"])
 def test_without_a_standby_vm_the_scheduled_run_clones_one(tier: str) -> None:
     schedule = begin(databases=3)
     hung = hang(schedule, tier)
@@ -96,7 +96,7 @@ def test_database_nodes_are_not_reset_if_most_of_them_hang() -> None:
     assert not targets(run(schedule, provision(schedule)), "reset", "stop")
 
 
-@pytest.mark.parametrize("tiers", [("web",), ("lb",), ("db",), ("web", "lb", "db", "proxy")], ids="+".join)
+@pytest.mark.parametrize("tiers", [("web",), ("balancer",), ("db",), ("web", "balancer", "db", "proxy")], ids="+".join)
 def test_vms_that_only_the_control_node_cannot_reach_are_left_alone(tiers: tuple[str, ...]) -> None:
     schedule = begin(standby=1, databases=3)
     schedule.world.hidden = {vm.address for tier in tiers for vm in schedule.in_use(tier)}
@@ -149,7 +149,7 @@ def test_a_dead_database_and_a_silent_proxy_do_not_block_a_web_server() -> None:
 
 def test_a_closed_gate_of_the_database_does_not_block_a_load_balancer() -> None:
     schedule = begin(databases=3)
-    hung = hang(schedule, "lb")
+    hung = hang(schedule, "balancer")
     for vm in machines(schedule.world, "db"):
         schedule.world.power(vm, False)
     outcome = run(schedule, provision(schedule))

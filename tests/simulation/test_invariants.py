@@ -18,11 +18,11 @@ def test_stopping_a_web_server_with_connections_is_detected() -> None:
         generation = machines.show(balancer, address).generation
         machines.apply(balancer, address, generation, {web.name: (f"{web.address}:80", 0)})
 
-    with pytest.raises(Broken, match="shop-lb-1, shop-lb-2 has visitors on it"):
+    with pytest.raises(Broken, match="shop-balancer-1, shop-balancer-2 has visitors on it"):
         cluster.shutdown(web.node, web.vmid, 60)
     drain(first.name, first.address)
     made.clock.pass_by(60)
-    with pytest.raises(Broken, match="shop-web-1 is stopped, and shop-lb-2 has visitors on it"):
+    with pytest.raises(Broken, match="shop-web-1 is stopped, and shop-balancer-2 has visitors on it"):
         cluster.shutdown(web.node, web.vmid, 60)
     drain(second.name, second.address)
     second.leaves[web.name] = world.now() + 5

@@ -16,9 +16,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.simulation import platforms
+from tests.simulation.platforms import DOMAIN
 from tests.simulation.world import Vm
 from tests.simulation.world_templates import (
-    IMAGE,
     NODES,
     Buckets,
     Hardware,
@@ -30,7 +31,6 @@ from tests.simulation.world_templates import (
 from tests.support.sampling import WHOLE, seed
 from thems_jobs.cli.night import build_overview, run_night
 from thems_jobs.core.facts import PASSED, Facts, Machine
-from thems_jobs.core.init_choices import Bridge
 from thems_jobs.core.job import Job, StepResult
 from thems_jobs.core.machines.packages import Packages
 from thems_jobs.core.notes import LIMIT
@@ -44,7 +44,6 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import StepFailed, UsageError
 from thems_jobs.jobs import init, os_rollback, os_upgrade, provision, scale, template_build, warm_pool
 from thems_jobs.ops.clients import Clients, build_job
-from thems_jobs.ops.init.discovery import Cluster
 from thems_jobs.ops.init.steps import plan_secrets
 from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.monitoring import maintenance
@@ -54,7 +53,6 @@ from thems_jobs.ops.roles.store import seaweedfs
 from thems_jobs.run.runner import Options, preview, run
 
 HOUR_S, DAY_S = 3600.0, 86400.0
-DOMAIN = "shop.example.com"
 EVENT = {"web": 6, "db": 5}  # the most that the smallest address block allows
 WARM_POOL = ("tiers.web.warm_pool=2", "tiers.db.warm_pool=1")
 STORAGES = {
@@ -65,14 +63,7 @@ STORAGES = {
 
 def draft_platform(folder: Path, size: str, hardware: Hardware, settings: Sequence[str]) -> Platform:
     """Return the platform that `init` writes. Raise UsageError if the cluster is too small."""
-    answers = init.Answers(
-        DOMAIN, "anna@example.com", "192.0.2.64/27", size, backups="backups", image=IMAGE, set=tuple(settings)
-    )
-    cluster = Cluster(
-        NODES, (), hardware.build_resources(), frozenset(), frozenset(),
-        (Bridge("vmbr0", "192.0.2.2/24", "192.0.2.1", ""),), ("192.0.2.1",), ("https://192.0.2.2:8006",), "", {},
-    )  # fmt: skip
-    return init.draft_platform(answers, cluster, folder / "platform.yaml", "").platform
+    return platforms.draft_platform(folder, hardware.build_resources(), size, "192.0.2.64/27", settings)
 
 
 def find_least_hardware(folder: Path, size: str, hardware: Hardware, settings: Sequence[str]) -> Hardware:

@@ -27,8 +27,10 @@ def test_notes_on_every_kind_of_vm_survive_an_upgrade_and_its_rollback() -> None
     noted = [vm for vm in schedule.world.vms.values() if vm.description]
     for vm in noted:
         vm.description = ABOVE + vm.description + BELOW
-    rollback = Wish("os-rollback", lambda p, clients: os_rollback.job(p, os_rollback.Parameters(("lb",)), clients), ())
-    for wish in (upgrade_wish("lb"), rollback):
+    rollback = Wish(
+        "os-rollback", lambda p, clients: os_rollback.job(p, os_rollback.Parameters(("balancer",)), clients), ()
+    )
+    for wish in (upgrade_wish("balancer"), rollback):
         before = {vm.vmid: vm.description for vm in noted}
         outcome = schedule.run(wish)
         assert outcome is not None
@@ -42,7 +44,7 @@ def test_the_remedy_for_a_damaged_stamp_works() -> None:
     schedule = make_schedule()
     wish, vm = provision_wish(schedule.platform), schedule.in_use("web")[0]
     vm.description = vm.description[:-9] + BELOW
-    refused = schedule.run(provision_wish(schedule.platform, "shop-lb-1"))
+    refused = schedule.run(provision_wish(schedule.platform, "shop-balancer-1"))
     assert refused is not None
     (refusal,) = refused.refusals
     assert (refused.exit, refusal.reference) == (ExitCode.REFUSED, "stamp-damaged")

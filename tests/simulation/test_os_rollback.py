@@ -16,7 +16,7 @@ from thems_jobs.core.schema.platform import list_addresses
 from thems_jobs.jobs import os_rollback, scale
 
 BACK = Wish("os-rollback", lambda platform, clients: os_rollback.job(platform, os_rollback.Parameters(), clients),
-            ("web", "lb"))  # fmt: skip
+            ("web", "balancer"))  # fmt: skip
 HOUR_S = 3600.0
 
 
@@ -34,7 +34,7 @@ def as_upgraded() -> Schedule:
     schedule = begin()
     for vm in schedule.ours():
         schedule.restamp(vm, image=NEWER)
-    for tier in ("web", "lb"):
+    for tier in ("web", "balancer"):
         schedule.furnish_idle(tier, len(schedule.in_use(tier)), hours=1)
     return schedule
 
@@ -68,7 +68,7 @@ def test_the_previous_vms_serve_again_and_the_next_upgrade_keeps_them() -> None:
 
 def test_an_upgrade_and_its_rollback_work_with_local_storage_and_a_load_balancer_on_every_node() -> None:
     platform, nodes = make_platform(random.Random(2)), ("pve1", "pve2")
-    tiers = {**platform.tiers, "lb": replace(platform.tiers["lb"], placement="strict-spread")}
+    tiers = {**platform.tiers, "balancer": replace(platform.tiers["balancer"], placement="strict-spread")}
     schedule = Schedule(
         replace(platform, tiers=tiers, proxmox=replace(platform.proxmox, nodes=nodes)), random.Random(0)
     )
@@ -83,7 +83,7 @@ def test_an_upgrade_and_its_rollback_work_with_local_storage_and_a_load_balancer
     before = keys(schedule)
     done(schedule)
     assert all_new(schedule)
-    assert sorted(vm.node for vm in schedule.in_use("lb")) == list(nodes)
+    assert sorted(vm.node for vm in schedule.in_use("balancer")) == list(nodes)
     went_back(schedule)
     assert keys(schedule) == before
 

@@ -24,11 +24,11 @@ from thems_jobs.jobs import os_upgrade, scale
 from thems_jobs.ops.roles.registry import EFFECTS
 
 NEWER = "debian@1799999940"
-UPGRADE = upgrade_wish("web", "lb")
+UPGRADE = upgrade_wish("web", "balancer")
 
 
 NIGHTLY = Wish("os-upgrade --scheduled", lambda platform, clients: os_upgrade.job(
-    platform, os_upgrade.Parameters(scheduled=True), clients), ("web", "lb"))  # fmt: skip
+    platform, os_upgrade.Parameters(scheduled=True), clients), ("web", "balancer"))  # fmt: skip
 
 
 DATABASES = upgrade_wish("db")
@@ -143,7 +143,7 @@ def test_no_vm_follows_a_canary_that_failed(compared: Callable[[str], None]) -> 
 
 
 def test_a_canary_without_traffic_passes_by_staying_healthy() -> None:
-    for tier in ("lb", "proxy"):
+    for tier in ("balancer", "proxy"):
         schedule = begin_with_databases(Promotion.PENDING)
         done(schedule, upgrade_wish(tier))
         assert {image for name, image in images(schedule) if name == tier} == {NEWER}
@@ -166,14 +166,14 @@ def test_after_the_deadline_the_current_vm_is_finished_and_no_other_begun() -> N
     schedule = begin()
     old, until = images(schedule), schedule.clock.now() + 20
     in_time = Wish("os-upgrade --until", lambda platform, clients: os_upgrade.job(
-        platform, os_upgrade.Parameters(until=until), clients), ("web", "lb"))  # fmt: skip
+        platform, os_upgrade.Parameters(until=until), clients), ("web", "balancer"))  # fmt: skip
     outcome = schedule.run(in_time)
     assert outcome is not None
     assert outcome.message == (
-        "Done: lb 1 of 2 replaced. The next run continues: nothing is replaced after 2027-01-15 08:00 UTC."
+        "Done: balancer 1 of 2 replaced. The next run continues: nothing is replaced after 2027-01-15 08:00 UTC."
     )
-    assert images(schedule) - old == {("lb", "debian@1799999940")}
-    assert len(schedule.in_use("lb")) == 2
+    assert images(schedule) - old == {("balancer", "debian@1799999940")}
+    assert len(schedule.in_use("balancer")) == 2
     done(schedule)
     assert all_new(schedule)
 
@@ -193,9 +193,9 @@ def test_killed_at_any_effect_the_same_command_finishes() -> None:
 
 def test_database_nodes_are_upgraded_one_by_one_and_keep_their_data() -> None:
     schedule = begin_with_databases()
-    before = {vm.vmid: vm.key for vm in schedule.ours() if ".77.3." in vm.address}
+    before = {vm.vmid: vm.key for vm in schedule.in_use("db")}
     done(schedule, DATABASES)
-    after = {vm.vmid: vm for vm in schedule.ours() if ".77.3." in vm.address}
+    after = {vm.vmid: vm for vm in schedule.in_use("db")}
     assert {vmid: vm.key for vmid, vm in after.items()} == before, "the same VMs"
     assert {vm.packages for vm in after.values()} == {(NEWER,)}
     assert {build for tier, build in images(schedule) if tier == "db"} == {NEWER}

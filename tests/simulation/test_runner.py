@@ -17,7 +17,7 @@ from thems_jobs.errors import StepFailed, ThemsError, Transient
 from thems_jobs.run.runner import Options, run
 
 HELD_UP = Step(Action.ADD_BACKEND, "shop-web-3")
-BALANCER = Step(Action.CONVERGE, "shop-lb-1")
+BALANCER = Step(Action.CONVERGE, "shop-balancer-1")
 
 
 def run_job(
@@ -122,16 +122,16 @@ def test_a_vm_that_its_configuration_has_drained_is_not_undrained_meanwhile(seed
 
 def test_a_retry_is_not_awaited_once_a_failed_step_blocks_it() -> None:
     """The step failed transiently. Before its retry, a load balancer died and could not be repaired."""
-    changes = (Change("create", "shop-web-3", "", ""), Change("repair", "shop-lb-1", "", ""))
+    changes = (Change("create", "shop-web-3", "", ""), Change("repair", "shop-balancer-1", "", ""))
     first = Plan((HELD_UP, replace(BALANCER, after=frozenset({HELD_UP.key}))), changes=changes)
     then = Plan((BALANCER, replace(HELD_UP, after=frozenset({BALANCER.key}))), changes=changes)
     errors = {
         HELD_UP.key: Transient("shop-web-3", "not now."),
-        BALANCER.key: StepFailed("shop-lb-1", "no route to host."),
+        BALANCER.key: StepFailed("shop-balancer-1", "no route to host."),
     }
     outcome, planned = run_plans(first, then, errors)
     assert outcome.exit is ExitCode.HALTED
-    assert "shop-lb-1" in outcome.message
+    assert "shop-balancer-1" in outcome.message
     assert planned < 50
 
 

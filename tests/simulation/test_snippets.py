@@ -28,7 +28,7 @@ def schedule(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Schedule:
     return schedule
 
 
-def commit(schedule: Schedule, snippets: dict[str, str], tier: str = "lb") -> None:
+def commit(schedule: Schedule, snippets: dict[str, str], tier: str = "balancer") -> None:
     write_custom(Path(), snippets)
     for vm in schedule.in_use(tier):
         schedule.restamp(vm, converged="an earlier configuration")
@@ -37,7 +37,9 @@ def commit(schedule: Schedule, snippets: dict[str, str], tier: str = "lb") -> No
 
 def list_snippets(schedule: Schedule) -> list[dict[str, str]]:
     """Return those of the standby, then those of the VIP holder."""
-    return [vm.snippets for vm in sorted(schedule.in_use("lb"), key=lambda vm: vm is schedule.world.current_holder())]
+    return [
+        vm.snippets for vm in sorted(schedule.in_use("balancer"), key=lambda vm: vm is schedule.world.current_holder())
+    ]
 
 
 def test_a_snippet_that_fails_the_smoke_test_is_rolled_back_in_every_run(schedule: Schedule) -> None:
@@ -91,7 +93,7 @@ def test_a_faulty_web_server_has_no_traffic_until_it_is_rolled_back(schedule: Sc
 
 
 def list_weights(schedule: Schedule, vm: Vm) -> set[int]:
-    return {balancer.table[vm.name][1] for balancer in schedule.in_use("lb")}
+    return {balancer.table[vm.name][1] for balancer in schedule.in_use("balancer")}
 
 
 @pytest.mark.parametrize("is_corrected", [False, True])
@@ -155,7 +157,7 @@ def test_a_web_server_that_needs_its_weight_back_still_waits_for_its_turn(schedu
         return vm.snippets == bad
 
     schedule.world.is_faulty, schedule.monitor.least = is_faulty, 0
-    for balancer in schedule.in_use("lb"):
+    for balancer in schedule.in_use("balancer"):
         balancer.table[drained.name] = (balancer.table[drained.name][0], 0)
     commit(schedule, bad, "web")
     halted(schedule, provision_wish(schedule.platform), "converge-failed")

@@ -20,7 +20,7 @@ from thems_jobs.jobs import provision, scale
 from thems_jobs.ops.clients import Clients
 from thems_jobs.output.status import build_status_json
 
-TIERS = ("lb", "proxy")
+TIERS = ("balancer", "proxy")
 
 
 def make_pair(tier: str, state: str, balancers: int = 2) -> tuple[Schedule, Vm, Vm]:
@@ -125,21 +125,21 @@ def test_the_holder_is_replaced_only_after_the_repair(tier: str) -> None:
 
 
 def test_os_upgrade_replaces_the_standby_first() -> None:
-    schedule, _, _ = make_pair("lb", "FAULT")
+    schedule, _, _ = make_pair("balancer", "FAULT")
     schedule.with_newer_template()
-    run(schedule, upgrade_wish("lb"))
+    run(schedule, upgrade_wish("balancer"))
     assert not list_problems(schedule)
 
 
 def test_scale_in_removes_the_broken_standby() -> None:
-    schedule, holder, standby = make_pair("lb", "FAULT", balancers=3)
+    schedule, holder, standby = make_pair("balancer", "FAULT", balancers=3)
     run(schedule, provision_wish(schedule.platform))
-    assert holder in schedule.in_use("lb")
-    assert standby not in schedule.in_use("lb")
+    assert holder in schedule.in_use("balancer")
+    assert standby not in schedule.in_use("balancer")
 
 
 def test_a_standby_that_cannot_be_repaired_does_not_block_scaling_out() -> None:
-    schedule, _, _ = make_pair("lb", "FAULT")
+    schedule, _, _ = make_pair("balancer", "FAULT")
     count = schedule.platform.tiers["web"].baseline + 1
     parameters = scale.Parameters({"web": count}, schedule.clock.now() + 3600, "show")
     run(schedule, scale_wish(schedule.platform, parameters))

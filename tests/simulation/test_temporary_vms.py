@@ -99,7 +99,8 @@ def test_the_next_run_discards_the_vm_of_a_killed_run(command: str) -> None:
     done(whole, task.wish)
     assert whole.last
     left = 0
-    for kill_at in range(whole.last.calls - 1, 0, -1 if WHOLE else -whole.last.calls // 8):
+    spread = range(whole.last.calls - 1, 0, -1 if WHOLE else -whole.last.calls // 6)
+    for kill_at in sorted({*spread, *whole.last.writes[-6:-3]}):  # those writes remove the used VM
         schedule, task = begin_with_pool(0), Task()
         schedule.run(task.wish, Faults(kill_at=kill_at, kill_how="after"))
         schedule.working.clear()

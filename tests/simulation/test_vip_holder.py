@@ -16,7 +16,7 @@ def schedule_with_holder(balancers: int) -> Schedule:
     """Return a schedule with an expired claim, in which a draining load balancer holds the VIP."""
     schedule = Schedule(make_platform(random.Random(2)), random.Random(0))
     schedule.furnish(4, balancers, (Claim("show", {"web": 4}, schedule.clock.now() - 1, "anna"),))
-    holder = next(vm for vm in schedule.ours() if vm.name == "shop-lb-1")
+    holder = next(vm for vm in schedule.ours() if vm.name == "shop-balancer-1")
     stamp = read_stamp(holder.description)
     assert stamp is not None
     stamp = replace(stamp, phase=Phase.DRAINING)

@@ -28,7 +28,7 @@ HOUR_S = 3600.0
 
 
 def making(*events: Event) -> Wish:
-    return Wish("warm-pool", lambda platform, clients: warm_pool.job(platform, events, clients), ("web", "lb"))
+    return Wish("warm-pool", lambda platform, clients: warm_pool.job(platform, events, clients), ("web", "balancer"))
 
 
 MAKE = making()
@@ -106,7 +106,7 @@ def test_an_earlier_observation_does_not_open_a_gate_that_has_closed_since(is_lo
     def build_job(platform: Platform, clients: Clients) -> Job:
         observed = observe(platform, clients, None, RefreshScope())
         if is_lost:
-            schedule.world.power(schedule.in_use("lb")[-1], False)
+            schedule.world.power(schedule.in_use("balancer")[-1], False)
         return scale.job(platform, request, clients, observed)
 
     outcome = schedule.run(Wish("scale", build_job, ("web",)))

@@ -12,6 +12,7 @@ from typing import Any, cast
 
 from tests.simulation import session as fakes
 from tests.simulation.clock import VirtualClock
+from tests.simulation.platforms import IMAGE
 from tests.simulation.world import Vm, World
 from thems_jobs.clients import certificates, store_machines
 from thems_jobs.clients.proxmox import Resources
@@ -23,7 +24,7 @@ from thems_jobs.errors import Unreachable
 from thems_jobs.ops.clients import Clients, DatabaseClients
 
 NODES = ("pve1", "pve2", "pve3")
-STORAGE, IMAGE = "disks", "local:import/debian.qcow2"
+STORAGE = "disks"
 IMAGE_GIB = 2  # what a template takes on thin storage; less with the token disks of size lab
 FILL_RATIO = 0.25  # how much of its disk a VM takes on thin storage
 STEP_S = 30.0  # the shortest wait
