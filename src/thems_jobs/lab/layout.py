@@ -5,6 +5,7 @@ import json
 import re
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 DEFAULT_DIRECTORY = Path("/var/lib/thems-lab")
 ROUTER_ADDRESS = "10.77.0.1"
@@ -58,6 +59,10 @@ class LabLayout:
     def settings(self) -> Path:
         """What the lab was started with, for a restore from a snapshot: its nodes, its storage and the shop's ports."""
         return self.state / "settings.json"
+
+    def read_settings(self) -> dict[str, Any]:
+        """Return the content of `settings`; {} for a lab of an earlier version."""
+        return dict(json.loads(self.settings.read_text())) if self.settings.exists() else {}
 
     @property
     def fake_machines(self) -> Path:
@@ -143,7 +148,7 @@ class LabLayout:
     @property
     def shop_on_host(self) -> str:
         """The shop's URL with the IP address at which it listens on the host, in place of its name."""
-        return self.shop.replace(SHOP_NAME, json.loads(self.settings.read_text())["loopback"])
+        return self.shop.replace(SHOP_NAME, self.read_settings().get("loopback", "127.0.0.1"))
 
     @property
     def database_ca(self) -> Path:

@@ -129,14 +129,16 @@ def stop_lab(layout: LabLayout, report: Report, *, purge: bool) -> bool:
     return existed
 
 
-def save_lab(layout: LabLayout, folder: Path, report: Report) -> None:
-    """Take a snapshot of a running lab, which `stop_lab` must then remove. Raise LabError on failure."""
-    endpoint = find_endpoint(layout)
-    if endpoint is None or layout.fake_machines.is_dir() or not layout.settings.exists():
-        raise LabError(f"--snapshot needs a running lab of this version with real VMs, and {layout.directory} has none")
+def check_saving(layout: LabLayout, folder: Path) -> None:
+    """Raise LabError unless `save_lab` can save this running lab in `folder`."""
+    snapshots.check_lab(layout)
     _check_path("--snapshot", folder, SNAPSHOT_PATH_LIMIT)
     if folder.exists() or folder.is_relative_to(layout.directory):
         raise LabError(f"--snapshot {folder}: expected a new directory outside the lab's")
+
+
+def save_lab(layout: LabLayout, endpoint: str, folder: Path, report: Report) -> None:
+    """Take a snapshot of a running lab, which `stop_lab` must then remove. Raise LabError on failure."""
     with _locked(layout):
         snapshots.take_snapshot(layout, RootClient(layout, endpoint), folder, report)
 
@@ -165,8 +167,6 @@ def _check_path(option: str, path: Path, limit: int = SOCKET_PATH_LIMIT - len("/
 def _check_host(layout: LabLayout, options: LabOptions) -> None:
     _check_path("--dir", layout.directory)
     _check_path("--cache", options.cache)
-    if options.snapshot and options.simulated:
-        raise LabError("--snapshot restores real VMs: leave out --simulated")
     if layout.directory.is_relative_to("/run"):
         raise LabError(f"--dir {layout.directory}: the lab mounts its own /run; choose another directory")
     tools = TOOLS | QEMU_TOOLS if options.qemu else TOOLS
@@ -244,7 +244,7 @@ def _build(layout: LabLayout, options: LabOptions, roots: dict[str, Path], repor
 def _restore(layout: LabLayout, options: LabOptions, folder: Path, report: Report) -> None:
     report(f"restoring {folder}")
     running = snapshots.restore_files(layout, folder)
-    settings = json.loads(layout.settings.read_text())
+    settings = layout.read_settings()
     api, shop = _loopback_socket(API_PORT), _listen_for_shop(settings["ports"])
     endpoint, address = f"https://{LOOPBACK}:{api.getsockname()[1]}", shop[0].getsockname()[0]
     _start_supervisor(layout, replace(options, **settings["hardware"]), [api, *shop])
@@ -282,10 +282,11 @@ def _start_supervisor(layout: LabLayout, options: LabOptions, sockets: Sequence[
     `sockets` listen on the host's loopback interface: for the API, the shop's HTTP and the shop's HTTPS.
     """
     shop = [each.getsockname() for each in sockets[1:]]
-    hardware = {name: getattr(options, name) for name in HARDWARE}
-    layout.settings.write_text(
-        json.dumps({"hardware": hardware, "loopback": shop[0][0], "ports": [port for _, port in shop]}) + "\n"
-    )
+    settings = {
+        "hardware": {name: getattr(options, name) for name in HARDWARE}, "is_restored": bool(options.snapshot),
+        "loopback": shop[0][0], "ports": [port for _, port in shop],
+    }  # fmt: skip
+    layout.settings.write_text(json.dumps(settings) + "\n")
     ready, ready_writer = os.pipe()
     # Only SIGKILL ends unshare, and that also ends its child, pid 1 of the lab.
     unshare = [
@@ -357,7 +358,7 @@ def _remove(layout: LabLayout, report: Report) -> None:
 
 
 def _delete_disks(layout: LabLayout, report: Report) -> None:
-    found = sorted((layout.state / "disks").glob("*/*/*"))  # STORAGE/VMID/ID
+    found = sorted(layout.state.glob(snapshots.DISKS))
     for number, disk in enumerate(found, 1):
         report(f"deleting the disk of VM {disk.parent.name} ({number} of {len(found)})")
         _delete_tree(disk)

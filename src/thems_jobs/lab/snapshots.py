@@ -14,11 +14,13 @@ from functools import partial
 from pathlib import Path
 
 from thems_jobs.lab import disks
+from thems_jobs.lab.api.files import read_json, write_json
 from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.layout import LabLayout
 
-INDEX = "snapshot.json"
+DISKS = "disks/*/*/*"  # STORAGE/VMID/ID, in the API's state
+RUNNING = "running.json"  # in the API's state: the VMs to start
 # By tier. Each group starts after the one before, and the database beside them. Other VMs start last, so that Zabbix
 # sees no outage. A shutdown has the reverse order.
 BOOT_ORDER = (("store", "proxy"), ("web", "balancer"))
@@ -44,40 +46,59 @@ def take_snapshot(layout: LabLayout, client: RootClient, folder: Path, report: R
 
     The lab is unusable afterwards. `folder` appears only when it is complete.
     """
-    if any(upper.is_symlink() for upper in layout.state.glob("disks/*/*/*/upper")):
-        raise LabError("a snapshot cannot hold a disk that `lab fault full-disk` has used; replace that VM first")
-    running = _list_running(client)
-    _shut_down(client, running, report)
+    if not (layout.state / RUNNING).exists():  # otherwise an interrupted attempt has shut some of them down
+        running = _list_running(client)
+        for first in _list_members(running)[:1]:
+            client.run_in_guest(first.path, ["sh", "-c", f"echo '{BOOTSTRAP}' > {BOOTSTRAP_FILE}"])
+        write_json(layout.state / RUNNING, [asdict(vm) for vm in running])
+    _shut_down(client, _read_running(layout), report)
     report(f"saving the snapshot in {folder}")
-    layout.endpoint.unlink()
     new = LabLayout(folder.with_name(f"{folder.name}.partial"))
     shutil.rmtree(new.directory, ignore_errors=True)
     new.directory.mkdir(mode=0o700, parents=True)
-    _run("mv", layout.state, new.directory)
     _copy(_list_files(layout), new.directory)
-    for lower in new.state.glob("disks/*/*/*/lower"):
-        lower.write_text(lower.read_text().replace(f"{layout.directory}/state/", f"{folder}/state/"))
-    index = {"directory": str(layout.directory), "running": [asdict(vm) for vm in running]}
-    (new.directory / INDEX).write_text(json.dumps(index, indent=1) + "\n")
-    _run("sync", "--file-system", new.directory)  # a snapshot does outlive the host
+    layout.endpoint.unlink()
+    _run("mv", layout.state, new.directory)
+    for lower in new.state.glob(f"{DISKS}/lower"):
+        lower.write_text(lower.read_text().replace(f"{layout.state}/", f"{LabLayout(folder).state}/"))
+    _run("sync", "--file-system", new.directory)  # the VMs' disks skip fsync, but a snapshot outlives the host
     new.directory.rename(folder)
 
 
-def restore_files(layout: LabLayout, folder: Path) -> list[RunningVm]:
-    """Fill a lab directory from a snapshot, and return the VMs to start. Raise LabError if `folder` is none."""
-    if not (folder / INDEX).is_file():
+def check_lab(layout: LabLayout) -> None:
+    """Raise LabError unless a snapshot can hold this running lab."""
+    if layout.fake_machines.is_dir() or not layout.settings.exists():
+        raise LabError("--snapshot needs real VMs, in a lab that this version has started")
+    for upper in filter(Path.is_symlink, layout.state.glob(f"{DISKS}/upper")):
+        raise LabError(f"--snapshot cannot hold VM {upper.parts[-3]}: `lab fault full-disk` has used it. Replace it")
+
+
+def check_snapshot(folder: Path) -> None:
+    """Raise LabError unless `folder` is a snapshot whose disks have all their layers."""
+    state = LabLayout(folder).state
+    if not (state / RUNNING).is_file():
         raise LabError(f"--snapshot {folder}: expected a directory that `thems-jobs lab down --snapshot` wrote")
-    index, saved = json.loads((folder / INDEX).read_text()), LabLayout(folder)
+    for lower in state.glob(f"{DISKS}/lower"):
+        for layer in (line for line in lower.read_text().splitlines() if not (lower.parent / line).is_dir()):
+            raise LabError(f"--snapshot {folder} needs {layer}, which was moved or deleted. Put it back")
+
+
+def restore_files(layout: LabLayout, folder: Path) -> list[RunningVm]:
+    """Fill a lab directory from a snapshot, and return the VMs to start. Raise LabError on failure."""
+    saved = LabLayout(folder)
     _copy(_list_files(saved), layout.directory)
     layout.state.mkdir(mode=0o700)
-    _copy((path for path in saved.state.iterdir() if path.name != "disks"), layout.state)
-    for disk in saved.state.glob("disks/*/*/*"):
+    _copy((path for path in saved.state.iterdir() if path.name not in ("disks", RUNNING)), layout.state)
+    for disk in saved.state.glob(DISKS):
         disks.create_disk(layout.directory / disk.relative_to(folder), disk, linked=True)
     if layout.has_preset:
-        layout.init_options.write_text(
-            layout.init_options.read_text().replace(index["directory"], str(layout.directory))
-        )
-    return [RunningVm(**vm) for vm in index["running"]]
+        options = json.loads(layout.init_options.read_text()) | {"password-file": str(layout.root_password)}
+        layout.init_options.write_text(json.dumps(options, indent=2) + "\n")
+    return _read_running(saved)
+
+
+def _read_running(layout: LabLayout) -> list[RunningVm]:
+    return [RunningVm(**vm) for vm in read_json(layout.state / RUNNING, [])]
 
 
 def start_vms(client: RootClient, vms: Sequence[RunningVm], report: Report) -> None:
@@ -103,10 +124,8 @@ def _start_members(client: RootClient, members: Sequence[RunningVm], report: Rep
 
 
 def _shut_down(client: RootClient, vms: Sequence[RunningVm], report: Report) -> None:
-    """Shut the VMs down. Galera's members leave in turn, and the last one is told to bootstrap."""
+    """Shut the VMs down. Galera's members leave in turn, so that the first has the newest data."""
     members = _list_members(vms)
-    for first in members[:1]:
-        client.run_in_guest(first.path, ["sh", "-c", f"echo '{BOOTSTRAP}' > {BOOTSTRAP_FILE}"])
     for group in reversed([*([member] for member in members), *_group(vms)]):
         _for_each("shutting down", partial(client.shut_down, force=False), group, report)
 

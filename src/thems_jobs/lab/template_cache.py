@@ -31,6 +31,8 @@ def cache_templates(layout: LabLayout, report: Callable[[str], None] = lambda _:
     images, packages = [*layout.images.glob("*")], [*layout.apt_repository.glob("pool/*.deb")]
     if not layout.endpoint.exists() or (len(images), len(packages)) != (1, 1):  # no endpoint: it never started
         return
+    if layout.read_settings().get("is_restored"):  # its templates need the snapshot
+        return
     ids = {int(file.stem) for file in _configs(layout.state) if _is_template(file)}
     if not ids or layout.has_preset or urlsplit(layout.shop).port not in (SHOP_PORT, SHOP_HTTPS_PORT):
         return

@@ -16,7 +16,7 @@ import typer
 from rich.console import Console
 from rich.table import Table
 
-from thems_jobs.lab import acme_server, faults, first_day, load_generator, mailbox, network, shoppers
+from thems_jobs.lab import acme_server, faults, first_day, load_generator, mailbox, network, shoppers, snapshots
 from thems_jobs.lab.apt_repository import AptRepository, publish_update
 from thems_jobs.lab.cli import suggestions
 from thems_jobs.lab.cli.common import (  # fmt: skip
@@ -42,7 +42,7 @@ from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 from thems_jobs.lab.layout import DEFAULT_DIRECTORY, LabLayout, find_resource
-from thems_jobs.lab.lifecycle import LabOptions, find_endpoint, save_lab, start_lab, stop_lab
+from thems_jobs.lab.lifecycle import LabOptions, Report, check_saving, find_endpoint, save_lab, start_lab, stop_lab
 from thems_jobs.lab.site import write_site
 from thems_jobs.lab.store import Flavour, add_store
 
@@ -109,7 +109,11 @@ def up(
     images = ("debian", "debian-previous") if previous else ("debian",)
     platform = find_resource("platforms", "simulated.yaml" if simulated else "lab.yaml")
     cache = (cache or layout.cache).absolute()
-    saved = snapshot and snapshot.absolute()
+    if saved := snapshot and snapshot.absolute():
+        with exit_on_error(USAGE):
+            if simulated:
+                raise LabError("--snapshot restores real VMs: leave out --simulated")
+            snapshots.check_snapshot(saved)
     options = LabOptions(cache, node_memory, images, platform, simulated, templates, nodes, storage, empty, qemu, saved)
     with exit_on_error(REFUSED):
         fresh = start_lab(layout, options, partial(_print_progress, began))
@@ -143,18 +147,27 @@ def down(
     Example: thems-jobs lab down --purge
     """
     layout, report = get_layout(directory), partial(_print_progress, time.monotonic())
-    if snapshot and purge:
-        print("thems-jobs lab: a snapshot needs the root filesystem in the cache: leave out --purge", file=sys.stderr)
-        raise typer.Exit(USAGE)
+    if snapshot:
+        _save(directory, snapshot.absolute(), purge, report)
     with exit_on_error(HALTED):
-        if snapshot:
-            save_lab(layout, snapshot.absolute(), report)
         existed = stop_lab(layout, report, purge=purge)
     if not existed:
         print(f"There is no lab in {layout.directory}; nothing was changed.")
         return
     kept = f" Its cache is kept in {layout.cache}." if layout.cache.is_dir() else ""
     print(f"The lab in {layout.directory} is down.{kept}")
+
+
+def _save(directory: Path, folder: Path, purge: bool, report: Report) -> None:
+    with exit_on_error(REFUSED):
+        layout, endpoint = find_running_lab(directory)
+    with exit_on_error(USAGE):
+        if purge:
+            raise LabError("a snapshot needs the root filesystem in the cache: leave out --purge")
+        check_saving(layout, folder)
+    with exit_on_error(HALTED):
+        save_lab(layout, endpoint, folder, report)
+    print(f"The snapshot is saved. To restore it: thems-jobs lab up --snapshot {folder}")
 
 
 @app.command()
