@@ -29,7 +29,8 @@ def as_provisioned(shop: Shop) -> Path:
 def test_scaling_for_an_event_works_while_a_node_is_down(shop: Shop, as_provisioned: Path) -> None:
     shop.fault(do="latencies", fence_s=FENCE_S)
     vms = shop.vms()
-    node, home = shop.tier("web")[0].node, next(vm.node for vm in vms if vm.vmid == RECORD)
+    node = min({vm.node for vm in shop.tier("web")} & {vm.node for vm in shop.tier("balancer")})
+    home = next(vm.node for vm in vms if vm.vmid == RECORD)
     if node != home:
         shop.client.await_task(shop.client.call("POST", f"/nodes/{home}/qemu/{RECORD}/migrate", target=node))
     lost = {vm.name for vm in vms if vm.node == node and vm.status == "running"}

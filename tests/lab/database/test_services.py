@@ -24,7 +24,7 @@ SERVICES = {
         "haproxy.service",
     },
     "proxy": {"haproxy.service", "keepalived.service", "thems-balancer-watch.service"},
-    "db": {"clustercheck.socket", "clustercheck.service", "thems-buffer-pool-dump.timer"},
+    "db": {"clustercheck.socket", "clustercheck.service", "thems-binlog.service", "thems-buffer-pool-dump.timer"},
 }
 KILL = "kill --signal KILL --kill-whom main"
 BACK_S = 30  # on two busy cores
