@@ -31,6 +31,7 @@ def test_each_restored_lab_starts_as_the_saved_one_ended(tmp_path: Path, other: 
     with a_lab(tmp_path / "lab", "--no-templates") as lab:
         running, stopped = lab.clone(BASE_VMID, "running").boot(), lab.clone(BASE_VMID, "stopped")
         running.says("echo before > note")
+        (lab.layout.directory / "custom").write_text("the operator's")
         for commands in read_commands("getting-started/install.md", "Save and restore the lab"):
             Terminal(lab.layout).run_script("cd /\n" + commands.replace(DOCUMENTED, str(snapshot)))
         first = find_again(lab.layout, running)
@@ -41,6 +42,7 @@ def test_each_restored_lab_starts_as_the_saved_one_ended(tmp_path: Path, other: 
         assert restored.returncode == 0, restored.stderr
         assert find_again(other, running).wait().says("cat note") == "before"
         assert first.says("cat note") == "after"
+        assert (other.directory / "custom").read_text() == "the operator's"
         assert other.shop_on_host != lab.layout.shop_on_host
         assert other.shop == lab.layout.shop
 

@@ -56,13 +56,14 @@ def take_snapshot(layout: LabLayout, client: RootClient, folder: Path, report: R
     new = LabLayout(folder.with_name(f"{folder.name}.partial"))
     shutil.rmtree(new.directory, ignore_errors=True)
     new.directory.mkdir(mode=0o700, parents=True)
-    _copy(_list_files(layout), new.directory)
+    _copy(saved := _list_files(layout), new.directory)
     layout.endpoint.unlink()
     _run("mv", layout.state, new.directory)
     for lower in new.state.glob(f"{DISKS}/lower"):
         lower.write_text(lower.read_text().replace(f"{layout.state}/", f"{LabLayout(folder).state}/"))
     _run("sync", "--file-system", new.directory)  # the VMs' disks skip fsync, but a snapshot outlives the host
     new.directory.rename(folder)
+    _run("rm", "-rf", "--one-file-system", *saved)  # `lab down` would leave the operator's, and `lab up` refuse them
 
 
 def check_lab(layout: LabLayout) -> None:
@@ -163,13 +164,9 @@ def _for_each(doing: str, act: Callable[[str], None], vms: Sequence[RunningVm], 
 
 
 def _list_files(layout: LabLayout) -> list[Path]:
-    """Return what a snapshot copies: all but the API's state, and what belongs to the running lab."""
-    left_out = (layout.state, layout.endpoint, layout.process, layout.netns, layout.control)
-    return [
-        path
-        for path in dict.fromkeys(layout.generated_paths)
-        if path.parent == layout.directory and path not in left_out and path.exists()
-    ]
+    """Return the lab's files and the operator's own, without the API's state and what belongs to the running lab."""
+    running = (layout.endpoint, layout.process, layout.netns, layout.control, layout.lock)
+    return [path for path in layout.directory.iterdir() if path not in (layout.state, layout.cache, *running)]
 
 
 def _copy(paths: Iterable[Path], folder: Path) -> None:
