@@ -127,7 +127,7 @@ class Lab:
             "POST", f"/nodes/{node}/qemu/{source}/clone", newid=machine.vmid, name=name, full=int(full), target="pve1"
         )
         self.client.await_task(upid)
-        key = quote(self.layout.ssh_key.with_suffix(".pub").read_text().strip(), safe="")
+        key = quote(subprocess.check_output(["ssh-keygen", "-yf", self.layout.ssh_key]).strip(), safe="")
         ipconfig = f"ip={machine.address}/16,gw=10.77.0.1"
         self.client.call("PUT", f"{machine.path}/config", ipconfig0=ipconfig, ciuser="thems", sshkeys=key)
         return machine
