@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.lab.real_lab import BASE_VMID, Lab, Machine, a_lab, connect, run_lab
+from tests.lab.stages import restore
 from tests.lab.terminal import Terminal
 from tests.lab.tutorials import read_commands
 from thems_jobs.lab.layout import LabLayout
@@ -66,3 +67,12 @@ def test_a_wrong_snapshot_changes_nothing(tmp_path: Path, other: LabLayout) -> N
     assert "leave out --simulated" in refuse(*up, snapshot, "--simulated")
     assert "was moved or deleted" in refuse(*up, snapshot.rename(tmp_path / "moved"))
     assert not other.directory.exists()
+
+
+@pytest.mark.nightly
+def test_a_lab_with_a_broken_galera_member_is_not_saved(tmp_path: Path) -> None:
+    with restore("database", tmp_path) as shop:
+        shop.ssh(shop.tier("db")[-1], "sudo thems-galera leave")
+        done = run_lab("down", "--dir", shop.layout.directory, "--snapshot", tmp_path / "snapshot")
+        assert (done.returncode, "shop-db-3 fails its health check" in done.stderr) == (4, True), done.stderr
+        assert {vm.status for vm in shop.tier("db") + shop.tier("web")} == {"running"}

@@ -137,10 +137,10 @@ def check_saving(layout: LabLayout, folder: Path) -> None:
         raise LabError(f"--snapshot {folder}: expected a new directory outside the lab's")
 
 
-def save_lab(layout: LabLayout, endpoint: str, folder: Path, report: Report) -> None:
+def save_lab(layout: LabLayout, client: RootClient, folder: Path, report: Report) -> None:
     """Take a snapshot of a running lab, which `stop_lab` must then remove. Raise LabError on failure."""
     with _locked(layout):
-        snapshots.take_snapshot(layout, RootClient(layout, endpoint), folder, report)
+        snapshots.take_snapshot(layout, client, folder, report)
 
 
 def find_endpoint(layout: LabLayout) -> str | None:

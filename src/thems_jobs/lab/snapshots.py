@@ -74,6 +74,15 @@ def check_lab(layout: LabLayout) -> None:
         raise LabError(f"--snapshot cannot hold VM {upper.parts[-3]}: `lab fault full-disk` has used it. Replace it")
 
 
+def await_members(layout: LabLayout, client: RootClient) -> None:
+    """Wait until all of Galera's members are healthy. Raise LabError if one is not: a restore could not start it."""
+    for member in [] if (layout.state / RUNNING).exists() else _list_members(_list_running(client)):
+        try:
+            client.run_in_guest(member.path, ["timeout", "50", "sh", "-c", AWAIT_SYNC])
+        except LabError:
+            raise LabError(f"--snapshot: {member.name} fails its health check. Run: thems-jobs galera-health") from None
+
+
 def check_snapshot(folder: Path) -> None:
     """Raise LabError unless `folder` is a snapshot whose disks have all their layers."""
     state = LabLayout(folder).state

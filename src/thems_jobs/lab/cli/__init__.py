@@ -165,8 +165,10 @@ def _save(directory: Path, folder: Path, purge: bool, report: Report) -> None:
         if purge:
             raise LabError("a snapshot needs the root filesystem in the cache: leave out --purge")
         check_saving(layout, folder)
+    with exit_on_error(REFUSED):
+        snapshots.await_members(layout, client := RootClient(layout, endpoint))
     with exit_on_error(HALTED):
-        save_lab(layout, endpoint, folder, report)
+        save_lab(layout, client, folder, report)
     print(f"The snapshot is saved. To restore it: thems-jobs lab up --snapshot {folder}")
 
 
