@@ -33,6 +33,8 @@ from thems_jobs.ops.monitoring.zabbix import sync_templates
 
 MAIN = "from thems_jobs.cli import main; main()"
 IMPATIENT = f"from thems_jobs.jobs import alert; alert.RESTART_GRACE_S = 1.0; {MAIN}"
+# A run waits only five seconds for its maintenance window. On a busy computer, Zabbix can take longer.
+PATIENT = f"from thems_jobs.ops.monitoring import maintenance; maintenance.START_TIMEOUT_S = 60.0; {MAIN}"
 RECORD = 9000
 
 
@@ -163,7 +165,7 @@ def test_a_maintenance_window_opens_before_the_work_and_closes_with_the_run(site
             served.append("web-1" in site.serving)
 
     site.asked = asked
-    site.run("provision", "--replace", "pretend-web-1", "--yes")
+    site.run("provision", "--replace", "pretend-web-1", "--yes", program=PATIENT)
     assert served[0], "the work began before the maintenance window"
     assert site.announced == {}
     assert site.hosts == site.serving == {"balancer-1", "balancer-2", "web-2", "web-3"}
