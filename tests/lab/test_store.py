@@ -262,12 +262,16 @@ def replace_a_dead_machine(store: StoreShop, objects: Objects) -> None:
 
 
 def upgrade_packages(store: StoreShop, objects: Objects, folder: Path) -> None:
-    """Upgrade every storage node in place."""
+    """Upgrade every storage node in place. The leader goes last, because each election stalls writes."""
     before = {vm.vmid for vm in store.machines()}
     with archive_of(store.shop, ["store"], folder) as archive:
         archive.publish(Package(NAME, "2"))
-        run = store.shop.start("os-upgrade", "store", "--yes", platform=store.platform).wait(1200)
-        assert run.code == 0, run
+        run = store.shop.start("os-upgrade", "store", "--yes", platform=store.platform)
+        run.until_step("leave", within_s=600)
+        staying = [vm for vm in store.machines() if ("leave", vm.name) not in run.steps]
+        (leader,) = (vm.name for vm in staying if store.show(vm)["leader"])
+        assert run.wait(1200).code == 0, run
+    assert [name for action, name in run.steps if action == "leave"][2:] == [leader]
     assert {vm.vmid for vm in store.machines()} == before
     versions = {store.shop.ssh(vm, f"dpkg-query -W -f '${{Version}}' {NAME}").strip() for vm in store.machines()}
     assert versions == {"2"}

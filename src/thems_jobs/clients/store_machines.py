@@ -52,7 +52,7 @@ class StoreMachines:
             node = parse_result(SeaweedStatus, result)
             return StoreNode(
                 joined=node.joined, ready=node.ready, members=frozenset(node.members), copies=node.copies,
-                leaving=node.leaving, empty=node.empty, data=node.data,
+                leaving=node.leaving, empty=node.empty, data=node.data, leader=node.leader,
             )  # fmt: skip
 
     def check_filer(self, name: str, address: str) -> None:

@@ -29,6 +29,7 @@ class MachineUsage:
     can_rejoin_concurrently: bool = False  # a former member that lacks so little data that it may join beside others
     must_leave_cluster: bool = False  # it must leave its tier's cluster before it is stopped
     goes_last: bool = False  # when VMs are removed
+    is_leader: bool = False  # its cluster elects another when it stops, so it is upgraded last
     completed_setup: tuple[Action, ...] = ()  # those of its tier's `setup_actions` that are done
     holds_vip: bool = False  # it holds its tier's VIP, so it gets all traffic
     quiet: bool = False  # it has no open connections

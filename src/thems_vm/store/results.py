@@ -15,6 +15,7 @@ class SeaweedStatus:
     empty: bool  # and has ended
     data: bool  # it has been a member before
     version: str = ""
+    leader: bool = False  # its master is the Raft leader
 
 
 @dataclass(frozen=True)

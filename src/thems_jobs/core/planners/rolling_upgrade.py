@@ -148,8 +148,8 @@ def _select_batch(
 def _next(platform: Platform, facts: Facts, tier: str, skipped: frozenset[str]) -> str:
     """Return the VM to upgrade next, or "" if there is none or the previous one is unfinished.
 
-    Unfinished VMs go first, so that the canary is always from the newest template. A cluster's writer and the VIP
-    holder go last, so that there is only one switchover.
+    Unfinished VMs go first, so that the canary is always from the newest template. A cluster's writer or leader and
+    the VIP holder go last, so that there is only one switchover.
     """
     machines, old = facts.list_machines(tier), list_outdated(facts, tier)
     unfinished = any(m.phase is not Phase.SERVING and m not in old for m in machines)
@@ -167,7 +167,8 @@ def _ranked(platform: Platform, facts: Facts, tier: str, skipped: frozenset[str]
 
     def rank(machine: Machine) -> tuple[bool, bool, int]:
         own = usage.get(machine.name)
-        return machine.phase is Phase.SERVING, own.goes_last or own.holds_vip, parse_machine_number(machine.name)
+        is_active = own.goes_last or own.holds_vip or own.is_leader
+        return machine.phase is Phase.SERVING, is_active, parse_machine_number(machine.name)
 
     return [machine.name for machine in sorted(list_outdated(facts, tier), key=rank) if machine.name not in skipped]
 

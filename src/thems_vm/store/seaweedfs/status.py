@@ -39,17 +39,18 @@ def show(settings: Settings) -> SeaweedStatus:
             fetch(f"http://{address}:8080/healthz")
             fetch(f"http://{address}:8333/healthz")
             candidates = [address] if address in select_masters(members) else select_masters(members)
-            ready = any(has_leader(master) for master in candidates)
+            ready = any(fetch_master_status(master).get("Leader") for master in candidates)
         if not ready:
             time.sleep(0.3)
-    return replace(state, ready=ready, copies=copies)
+    leader = ready and bool(fetch_master_status(address).get("IsLeader"))
+    return replace(state, ready=ready, copies=copies, leader=leader)
 
 
-def has_leader(address: str) -> bool:
-    """Return whether the master at an IP address responds and knows the Raft leader."""
+def fetch_master_status(address: str) -> dict[str, Any]:
+    """Return a master's /cluster/status, which omits "Leader" and "IsLeader" if empty; {} if it does not respond."""
     with suppress(OSError, ValueError):
-        return bool(json.loads(fetch(f"http://{address}:9333/cluster/status")).get("Leader"))
-    return False
+        return dict(json.loads(fetch(f"http://{address}:9333/cluster/status")))
+    return {}
 
 
 def has_data() -> bool:

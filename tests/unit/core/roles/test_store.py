@@ -8,11 +8,12 @@ import pytest
 from tests.support.fact_builders import seeing, with_machine
 from tests.support.sample_database_tier import follow, order
 from tests.support.sample_platforms import make_platform, serving, sound_facts
-from thems_jobs.core.facts import Facts, Phase, Unknown
+from thems_jobs.core.facts import Facts, Phase, TemplateImage, Unknown
 from thems_jobs.core.plan import Action, Plan, Step, apply_dependencies
 from thems_jobs.core.planners.fleet import ignore_config_drift, plan_tiers
 from thems_jobs.core.planners.health import check_platform_health
-from thems_jobs.core.roles.store import StoreNode, get_store_nodes
+from thems_jobs.core.planners.rolling_upgrade import plan_rolling_upgrade
+from thems_jobs.core.roles.store import StoreNode, get_store_node, get_store_nodes
 from thems_jobs.core.roles.store.rules import plan_additions
 from thems_jobs.core.roles.store.seaweedfs import end_joins, plan_metadata_backup
 from thems_jobs.core.schema.platform import Health, Network, Platform, Template, Tier
@@ -126,6 +127,17 @@ def test_a_node_keeps_its_data_during_a_package_upgrade() -> None:
     done = [step.action for step in steps if step.target == "shop-store-2"]
     assert done.index(Action.LEAVE) < done.index(Action.UPGRADE) < done.index(Action.JOIN)
     assert not {Action.COPY, Action.AWAIT_COPY, Action.REMOVE_BACKEND} & {*done}
+
+
+@pytest.mark.parametrize("leader", ["shop-store-1", "shop-store-2", "shop-store-3"])
+def test_the_leader_is_upgraded_last_so_that_writes_stall_only_once(leader: str) -> None:
+    facts = with_store()
+    node = get_store_node(facts, leader)
+    assert node
+    facts = answering(facts, **{leader: replace(node, leader=True)})
+    facts = replace(facts, templates={"store": (TemplateImage("debian", 901, "pve1", facts.at - 60),)})
+    steps = plan_rolling_upgrade(PLATFORM, facts, ("store",)).steps
+    assert [step.target for step in steps if step.action is Action.LEAVE][2:] == [leader]
 
 
 def test_no_node_leaves_while_another_is_down_or_objects_are_under_replicated() -> None:

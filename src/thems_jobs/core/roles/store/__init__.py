@@ -31,6 +31,7 @@ class StoreNode:
     leaving: bool = False  # it is being evacuated
     empty: bool = False  # it is evacuated and gets no new objects
     data: bool = False  # it has been a member before
+    leader: bool = False  # its master is the Raft leader; a new leader refuses writes for 15 s
     # MinIO
     healed: bool = False  # every object has all its shards; only the first node knows
     problem: str = ""  # why the cluster is not healed

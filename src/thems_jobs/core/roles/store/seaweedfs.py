@@ -75,6 +75,7 @@ def _machine_usage(facts: Facts, machine: Machine) -> MachineUsage:
     return MachineUsage(
         member=seen.joined and (seen.ready or machine.phase is Phase.SERVING),
         must_leave_cluster=seen.joined or (listed and seen.empty),
+        is_leader=seen.leader,
         quiet=True,
         health="ok" if seen.ready else "",
     )
