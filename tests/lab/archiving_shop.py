@@ -11,7 +11,6 @@ from typing import Any
 from tests.lab.database_shop import ShopWithPlatform
 from tests.lab.shop import Vm
 from tests.lab.stages import restore
-from tests.lab.store_shop import move_backups_to_bucket
 from tests.support.waiting import eventually
 
 
@@ -59,7 +58,4 @@ def pass_a_second() -> int:
 def with_archive(folder: Path) -> Iterator[ArchivingShop]:
     """Yield a platform with MinIO that has its backups there, and has taken the first."""
     with restore("minio-database", folder) as shop:
-        move_backups_to_bucket(shop)
-        for command in (("template", "build"), ("provision",), ("backup",)):
-            shop.run(*command, "--yes")
         yield ArchivingShop(shop, shop.layout.platform)

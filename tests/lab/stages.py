@@ -21,11 +21,12 @@ import pytest
 from tests.lab import percona, proxysql
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.real_lab import CACHE, connect
+from tests.lab.store_shop import move_backups_to_bucket
 from tests.lab.terminal import Terminal, empty_cluster, open_with_all_parts
 from tests.support.go_programs import pause_timeout
-from tests.support.s3_server import install_minio
 from tests.support.sandbox import CHECKOUT
 from tests.support.waiting import eventually
+from thems_jobs.lab import telegram
 from thems_jobs.lab.layout import LabLayout
 
 SNAPSHOTS = CACHE / "snapshots"
@@ -43,26 +44,48 @@ def _init(terminal: Terminal) -> None:
         proxysql.select_proxysql(terminal.layout)
 
 
+def _deploy(terminal: Terminal) -> None:
+    said = " ".join(terminal.run("thems-jobs wordpress-update --yes").split())
+    assert f"log in at {terminal.layout.shop}/wp-admin/ as admin" in said
+
+
+def _add_minio(terminal: Terminal) -> None:
+    if not shutil.which("micromamba"):
+        pytest.skip("not run: MinIO comes from conda-forge, and micromamba is missing")
+    terminal.run("thems-jobs lab store --flavour minio")
+    terminal.run("thems-jobs template build --yes")
+    assert "of the 4 MinIO VMs" in terminal.run("thems-jobs provision store balancer --yes")
+
+
+def _back_up_to_bucket(terminal: Terminal) -> None:
+    move_backups_to_bucket(terminal.layout)
+
+
+def _expect_no_outage(terminal: Terminal) -> None:
+    """A platform without a shop has no outage, even while it is provisioned. A restore empties the chat."""
+    assert [one.text for one in telegram.read_messages(terminal.layout) if "Customers cannot" in one.text] == []
+
+
 @dataclass(frozen=True)
 class Stage:
-    """`commands` are those of thems-jobs. They follow `start`: another stage, or a function for an empty cluster."""
+    """`steps` are functions, or commands of thems-jobs. They follow the stage `start`; "" is an empty cluster."""
 
-    start: str | Callable[[Terminal], None]
-    commands: tuple[str, ...]
+    start: str
+    steps: tuple[str | Callable[[Terminal], None], ...]
 
 
 STAGES = {
-    "templates": Stage(_init, ("template build",)),
+    "templates": Stage("", (_init, "template build")),
     "web": Stage("templates", ("provision balancer web",)),
     "database": Stage("web", ("provision",)),
-    "wordpress": Stage("database", ("wordpress-update",)),
+    "wordpress": Stage("database", (_deploy,)),
     "seaweedfs": Stage("templates", ("lab store", "template build store", "provision store")),
     "uploads": Stage("seaweedfs", ("up",)),
-    "minio": Stage("templates", ("lab store --flavour minio", "template build", "provision store balancer")),
-    "minio-database": Stage("minio", ("provision",)),
+    "minio": Stage("templates", (_add_minio,)),
+    "minio-database": Stage("minio", (_back_up_to_bucket, "template build", "provision", "backup")),
     "logs": Stage("templates", ("lab log-server", "template build", "provision balancer web monitor")),
-    "zabbix": Stage("templates", ("lab zabbix", "template build", "provision")),
-    "everything": Stage(open_with_all_parts, ("backup",)),  # until the first backup, an alert is due
+    "zabbix": Stage("templates", ("lab zabbix", "template build", "provision", _expect_no_outage)),
+    "everything": Stage("", (open_with_all_parts, "backup")),  # until the first backup, an alert is due
 }
 
 
@@ -111,18 +134,17 @@ def _await_backends(shop: DatabaseShop) -> None:
 def _build(name: str, snapshots: Path) -> None:
     """Take the snapshot of a stage unless it exists. Another process that needs it meanwhile waits."""
     stage = STAGES[name]
-    if name == "minio":
-        install_minio()  # skips without micromamba
     with (snapshots / f"{name}.lock").open("w") as lock, tempfile.TemporaryDirectory() as scratch:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if (snapshots / name).exists():
             return
         start, folder = stage.start, Path(scratch)
-        with _start(start, folder) if isinstance(start, str) else empty_cluster(folder, "shared") as terminal:
-            if callable(start):
-                start(terminal)
-            for command in stage.commands:
-                terminal.run(f"thems-jobs {command}" if command.startswith("lab ") else f"thems-jobs {command} --yes")
+        with _start(start, folder) if start else empty_cluster(folder, "shared") as terminal:
+            for step in stage.steps:
+                if callable(step):
+                    step(terminal)
+                else:
+                    terminal.run(f"thems-jobs {step}" if step.startswith("lab ") else f"thems-jobs {step} --yes")
             terminal.run(f"thems-jobs lab down --snapshot {snapshots / name}")
 
 

@@ -22,6 +22,7 @@ from tests.lab.shop import Shop, Vm
 from tests.support.waiting import eventually
 from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.first_day import change_platform
+from thems_jobs.lab.layout import LabLayout
 from thems_jobs.netns import enter_network
 from thems_jobs.tls import create_context
 
@@ -44,10 +45,10 @@ def new_authority(shop: Shop) -> Path:
     return shop.layout.store_ca
 
 
-def move_backups_to_bucket(shop: Shop) -> None:
+def move_backups_to_bucket(layout: LabLayout) -> None:
     """Change the platform file to the backups that `init` sets up with object storage: encrypted, in a bucket."""
-    subprocess.run(["age-keygen", "--output", shop.layout.secrets / "backup-key"], check=True, capture_output=True)
-    change_platform(shop.layout, {"database.cluster.backup": {}})
+    subprocess.run(["age-keygen", "--output", layout.secrets / "backup-key"], check=True, capture_output=True)
+    change_platform(layout, {"database.cluster.backup": {}})
 
 
 def store_told(shop: Shop, vm: Vm) -> dict[str, Any]:

@@ -15,6 +15,8 @@ from tests.lab.real_lab import CACHE
 from thems_jobs.lab.first_day import ANSWERS
 from thems_jobs.lab.layout import LabLayout
 
+COMMAND_S = 3600  # `up` with everything on, or the build of all Go programs, on two busy cores
+
 
 @dataclass
 class Terminal:
@@ -31,7 +33,7 @@ class Terminal:
         cwd = self.layout.directory if self.layout.directory.exists() else None  # `lab down` removes it
         done = subprocess.run(
             shlex.split(line), cwd=cwd, env=environment, stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False,
+            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False, timeout=COMMAND_S,
         )  # fmt: skip
         assert exit_code in (done.returncode, None), done.stdout
         if not (own := line.removeprefix("thems-jobs lab enter ")).startswith("thems-jobs lab "):

@@ -93,7 +93,7 @@ def test_a_lost_site_fails_over_from_its_replica_and_fails_back(shop: DatabaseSh
     """Media, orders and accounts survive, using only the page's commands."""
     replica = {"endpoint": f"http://{copy}", "user": "copier", "key_file": str(tmp_path / "copier-key")}
     change_platform(shop.layout, {"store.replica": replica, "balancing.page_cache_ttl_s": 2})
-    move_backups_to_bucket(shop)
+    move_backups_to_bucket(shop.layout)
     shop.run("up", "--yes")
     with shopping(shop):
         hat = add_picture(shop, "hat.png")
