@@ -8,7 +8,7 @@ from pathlib import Path
 from thems_jobs.clients.proxmox import Resources
 from thems_jobs.core.facts import Node, Storage
 from thems_jobs.core.init_choices import Bridge
-from thems_jobs.core.schema.platform import Platform, Template
+from thems_jobs.core.schema.platform import Platform, Reach, Template
 from thems_jobs.jobs import init
 from thems_jobs.ops.init.discovery import Cluster
 
@@ -27,13 +27,13 @@ def draft_platform(
         backups="backups",
         image=IMAGE,
         without=(*without,),
-        set=(*settings,),
+        set=(*settings, "reach.simulated=none"),  # or `init` would probe the addresses on the real network
     )
     cluster = Cluster(
         tuple(resources.nodes), (), resources, frozenset(), frozenset(),
         (Bridge("vmbr0", "192.0.2.2/24", "192.0.2.1", ""),), ("192.0.2.1",), ("https://192.0.2.2:8006",), "", {},
     )  # fmt: skip
-    return init.draft_platform(answers, cluster, folder / "platform.yaml", "").platform
+    return replace(init.draft_platform(answers, cluster, folder / "platform.yaml", "").platform, reach=Reach())
 
 
 @cache

@@ -42,7 +42,7 @@ from thems_jobs.core.preset import SIZES
 from thems_jobs.core.record import Intent, Lease, Record, read, write
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import StepFailed, UsageError
-from thems_jobs.jobs import init, os_rollback, os_upgrade, provision, scale, template_build, warm_pool
+from thems_jobs.jobs import os_rollback, os_upgrade, provision, scale, template_build, warm_pool
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.init.steps import plan_secrets
 from thems_jobs.ops.inventory.observe import observe
@@ -219,7 +219,6 @@ OpenShop = Callable[..., Shop]
 @pytest.fixture
 def open_shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> OpenShop:
     """Return a function that sets up a shop. With events, the cluster is sized as if their VMs were the baseline."""
-    monkeypatch.setattr(init, "probe_addresses", lambda _addresses: {})  # no host of the model's network responds
     monkeypatch.setattr(seaweedfs, "Buckets", Buckets)
     monkeypatch.setattr(maintenance, "open_zabbix", open_zabbix)
 
