@@ -175,12 +175,20 @@ $settings['points_of_sale'] = [array_diff_key($settings['points_of_sale'][0], ['
 update_option('woocommerce_thems_payu_settings', $settings); update_option('thems_payu_schema', '1');
 $wpdb->query('ALTER TABLE wp_thems_payu_payments DROP ' . implode(', DROP ', $given));"""
 NEW_COLUMNS = "mode capture_units captured_at unsure refunds paid_outside problem_units dismissed error valid_until"
+# As in a database failover during the upgrade.
+LOSE_STATEMENT = """add_filter('query', fn($sql) => str_contains($sql, '%s') ? '' : $sql);
+Thems\\PayU\\Payments::install_if_new();"""
 
 
-def test_a_payment_of_version_1_is_completed_after_the_upgrade_and_a_change_of_mode(shop: Shop, payu: PayU) -> None:
+@pytest.mark.parametrize("lost", ["no statement", "SET mode", "ADD COLUMN valid_until"])
+def test_a_payment_of_version_1_is_completed_after_the_upgrade_and_a_change_of_mode(
+    shop: Shop, payu: PayU, lost: str
+) -> None:
     mine = make_order(shop, payu)
     before = state(shop, payu.orders[mine])
-    shop.ask(VERSION_1, NEW_COLUMNS.split())
+    shop.ask(VERSION_1 + LOSE_STATEMENT % lost, NEW_COLUMNS.split())
+    assert shop.payments()[-1]["mode"] == "live"
+    assert shop.ask("return get_option('thems_payu_schema');") == "2"
     shop.configure(mode="sandbox")
     payu.notifies = False
     payu.pay(mine)
@@ -188,6 +196,7 @@ def test_a_payment_of_version_1_is_completed_after_the_upgrade_and_a_change_of_m
     assert shop.ask("return Thems\\PayU\\Settings::points_of_sale()[0]->mode;") == "live"
     shop.configure(mode="live", points_of_sale=describe_keys(payu))
     assert state(shop, payu.orders[mine]) == before.paid()
+    assert make_order(shop, payu) != mine
 
 
 def test_stuck_payments_are_counted(shop: Shop, payu: PayU) -> None:

@@ -36,14 +36,13 @@ final class Payments {
 	}
 
 	/**
-	 * Create or migrate the table.
+	 * Create or migrate the table. If a statement fails, as in a database failover, the next request tries again.
 	 */
 	public static function install(): void {
 		global $wpdb;
 		require_once ABSPATH . 'wp-admin/includes/upgrade.php';
 		$table = self::table();
-		dbDelta(
-			"CREATE TABLE $table (
+		$sql   = "CREATE TABLE $table (
 			id bigint(20) unsigned NOT NULL AUTO_INCREMENT,
 			order_id bigint(20) unsigned NOT NULL,
 			reference varchar(64) NOT NULL,
@@ -74,25 +73,28 @@ final class Payments {
 			KEY payu_id (payu_id),
 			KEY open_ones (settled,ask_at),
 			KEY problem (problem)
-			) ENGINE=InnoDB {$wpdb->get_charset_collate()};"
-		);
-		if ( '1' === get_option( 'thems_payu_schema' ) ) {
-			self::migrate_version_1();
+			) ENGINE=InnoDB {$wpdb->get_charset_collate()};";
+		dbDelta( $sql ); // It reports every change as made, even if its statement failed.
+		preg_match_all( '/^\s+([a-z_]+) /m', $sql, $columns );
+		$missing = array_diff( $columns[1], $wpdb->get_col( "SHOW COLUMNS FROM $table" ) ); // phpcs:ignore WordPress.DB -- The table's name is a constant.
+		if ( array() === $missing && ( '1' !== get_option( 'thems_payu_schema' ) || self::migrate_version_1() ) ) {
+			update_option( 'thems_payu_schema', self::SCHEMA );
 		}
-		update_option( 'thems_payu_schema', self::SCHEMA );
 	}
 
 	/**
 	 * Give the keys and payments of version 1 a mode. Its last 30 days and its open problems are reconciled again.
+	 *
+	 * @return bool Whether all payments were migrated.
 	 */
-	private static function migrate_version_1(): void {
+	private static function migrate_version_1(): bool {
 		global $wpdb;
 		update_option( Settings::OPTION, array( 'points_of_sale' => Settings::list_rows() ) + Settings::all() );
 		// phpcs:disable WordPress.DB.PreparedSQL -- The table's name is a constant.
 		$table = self::table();
-		$wpdb->query( $wpdb->prepare( "UPDATE $table SET ask_at = %d WHERE settled = 1 AND problem = '' AND created_at < %d", self::NEVER, time() - MONTH_IN_SECONDS ) );
-		$wpdb->query( "UPDATE $table SET problem_units = units WHERE problem <> ''" );
-		$wpdb->query( $wpdb->prepare( "UPDATE $table SET mode = %s WHERE mode = ''", Settings::mode() ) );
+		return false !== $wpdb->query( $wpdb->prepare( "UPDATE $table SET ask_at = %d WHERE settled = 1 AND problem = '' AND created_at < %d", self::NEVER, time() - MONTH_IN_SECONDS ) )
+			&& false !== $wpdb->query( "UPDATE $table SET problem_units = units WHERE problem <> ''" )
+			&& false !== $wpdb->query( $wpdb->prepare( "UPDATE $table SET mode = %s WHERE mode = ''", Settings::mode() ) );
 		// phpcs:enable
 	}
 
