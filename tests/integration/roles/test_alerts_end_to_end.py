@@ -12,7 +12,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import sample_database_tier
 from tests.support.alerts_world import Watch
+from tests.support.fact_builders import seeing
 from tests.support.ports import free_port
 from tests.support.sample_platforms import AT, make_platform, sound_facts
 from tests.support.waiting import eventually
@@ -24,8 +26,11 @@ from thems_jobs.core.monitoring import templates, triggers
 from thems_jobs.core.monitoring.findings import ExtraStatus, list_findings
 from thems_jobs.core.monitoring.hosts import Changes, DesiredHost
 from thems_jobs.core.monitoring.problems import Finding, Problem, Unchecked
+from thems_jobs.core.monitoring.shop import ALERTS, METRICS
+from thems_jobs.core.roles.database.archive import ArchiveFacts, ArchiveStatus, Window
 from thems_jobs.jobs.zabbix_sync import report_findings
 from thems_jobs.ops.monitoring.zabbix import sync_templates
+from thems_vm.monitoring import shop_check
 
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(900)]
 SAY = resources.find_resource("ansible", "roles/zabbix_agent/files/say.sh")
@@ -43,6 +48,18 @@ class Site:
         """Do what zabbix-sync does, and wait until the server has processed it."""
         assert report_findings(self.client, "shop", findings, time.time()) == []
         time.sleep(4)
+
+    def measure(self, count: int, **metrics: float) -> None:
+        """Send `count` results as thems-shop-check does: of a passed check, and a quiet minute but for `metrics`."""
+        values = dict.fromkeys(METRICS, 0.0) | {"pages": 100, "checkouts": 3} | metrics
+        for _ in range(count):
+            texts = {"check": "", **{name: str(value) for name, value in values.items()}}
+            shop_check.send({"host": "shop", "zabbix": f"127.0.0.1:{self.port}"}, texts)
+            time.sleep(1)  # Zabbix orders values by their time, and evaluates them about once a second
+
+    def await_ring(self, text: str) -> None:
+        number = self.watch.reads(text)
+        assert next(message.rings for message in self.watch.telegram.messages if message.number == number)
 
     def list_subjects(self) -> list[str]:
         return sorted(problem.subject for problem in self.client.list_open_problems("shop"))
@@ -96,8 +113,7 @@ def test_each_subject_opens_and_resolves_by_itself_and_only_with_data(site: Site
     full = {"control node /": "control node: / has 0 MiB left: it is nearly full"}
     site.report(*list_findings(PLATFORM, facts, replace(extra, early_warnings=full)))
     site.watch.reads("✅ Resolved: Vulnerable plugin, theme or core (form CVE-2), began")
-    number = site.watch.reads("control node: / has 0 MiB left")
-    assert next(message.rings for message in site.watch.telegram.messages if message.number == number)
+    site.await_ring("control node: / has 0 MiB left")
     assert site.watch.said.count("✅") == 1
     site.report()
     assert site.list_subjects() == []
@@ -124,6 +140,44 @@ def test_the_problem_of_an_earlier_version_is_replaced_without_a_recovery(site: 
     assert "Resolved: shop: Email" not in site.watch.said
     site.report()
     site.watch.reads("✅ Resolved: Email queue stuck (emails)")
+
+
+# By alert: a minute's metrics, and what the chat says.
+BAD_MINUTES: dict[str, tuple[dict[str, float], str]] = {
+    "Checkouts fail": ({"checkout_error_percent": 66.7, "checkout_errors": 6}, "cannot buy: 67 % of checkouts return"),
+    "High 5xx share": ({"error_percent": 12.25, "errors": 12}, "see errors: 12 % of requests return a server error"),
+    "Waiting room open": ({"waiting": 1234}, "cannot get in: 1234 requests a minute are sent to the waiting room"),
+    "Slow pages": ({"p95": 7.8}, "wait: one page in twenty takes 8 s or longer"),
+}
+
+
+@pytest.mark.parametrize("name", [alert.name for alert in ALERTS])
+def test_an_alert_of_the_access_log_ignores_a_burst_rings_once_and_resolves(site: Site, name: str) -> None:
+    metrics, text = BAD_MINUTES[name]
+    site.measure(1)
+    site.measure(4, **metrics)  # one burst is in four values
+    site.measure(4)
+    site.measure(5, **metrics)
+    site.await_ring(f"Customers {text}")
+    site.measure(4)
+    site.watch.reads(f"✅ Resolved: {name}")
+    assert len(site.server.ask("event.get", value=1, search={"name": text})) == 1
+
+
+def test_a_binlog_gap_and_forgotten_maintenance_mode_ring_and_resolve(site: Site) -> None:
+    platform = sample_database_tier.PLATFORM
+    facts = seeing(sample_database_tier.facts_with_databases(platform), backup=sample_database_tier.saved(900))
+
+    def report(behind_s: float, extra: ExtraStatus) -> None:
+        status = ArchiveStatus((Window(facts.at - 86400, facts.at - behind_s, bool(behind_s)),), facts.at - behind_s)
+        site.report(*list_findings(platform, facts.updated(ArchiveFacts(status)), extra))
+
+    report(900, ExtraStatus(maintenance_since=facts.at - 86400))
+    site.await_ring("the binlog archive has a gap after")
+    site.await_ring("Customers cannot browse or buy: maintenance mode is on since")
+    report(0, ExtraStatus())
+    site.watch.reads("✅ Resolved: Binlog archive lags or has a gap")
+    site.watch.reads("✅ Resolved: Maintenance mode left on")
 
 
 @pytest.fixture
