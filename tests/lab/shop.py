@@ -125,17 +125,18 @@ class Run:
 
     def until_step(self, action: str, target: str = "", within_s: float = 120) -> "Run":
         """Wait until such a step has ended."""
-
-        eventually(
-            lambda: self._has(action, target) or self.process.poll() is not None, f"no {action} {target}", within_s
-        )
-        assert self._has(action, target), f"over too soon: {self.wait()}"
-        return self
+        return self._until(lambda: self._has(action, target), f"no {action} {target}", within_s)
 
     def until_said(self, text: str, within_s: float = 120) -> "Run":
         """Wait until it has printed this."""
-        eventually(lambda: text in self.said or self.process.poll() is not None, f"it did not say {text!r}", within_s)
-        assert text in self.said, f"over too soon: {self.wait()}"
+        return self._until(lambda: text in self.said, f"it did not say {text!r}", within_s)
+
+    def _until(self, has_happened: Callable[[], bool], message: str, within_s: float) -> "Run":
+        with suppress(AssertionError):  # the one below has the run's output
+            eventually(lambda: has_happened() or self.process.poll() is not None, message, within_s)
+        if not has_happened() and self.process.poll() is not None:
+            self.wait()  # for its last lines
+        assert has_happened(), f"{message} within {within_s:g} s: {self}"
         return self
 
     def _has(self, action: str, target: str) -> bool:
