@@ -39,18 +39,21 @@ def servers(tmp_path: Path) -> Iterator[dict[str, Any]]:
 
 
 def test_the_gate_of_nine_members_and_two_proxies(servers: dict[str, Any], tmp_path: Path, tell: Tell) -> None:
-    """The lower bound is the time for the slowest member alone, including its sampling window."""
+    """The lower bound is the time for the slowest member alone, including its sampling window.
+
+    Each round has a new client, as each command does. A client that has earlier samples skips most of the window.
+    """
     (tmp_path / "password").write_text("secret")
     settings = DatabaseCluster(
         "db", "proxy", "10.77.0.20", 78, servers["ca"], "none", "password", Application("shop", "shop", "password"),
         proxy="proxysql", proxysql_password_file="password", sample_s=WINDOW_S,
     )  # fmt: skip
     hosts, pair = servers["hosts"], servers["pair"]
-    databases, proxysql, clock = Databases(settings, tmp_path), ProxySql(settings, tmp_path, 380), SystemClock()
+    proxysql, clock = ProxySql(settings, tmp_path, 380), SystemClock()
     nodes = tuple(f"pve{number}" for number in range(MEMBERS))
 
     def gate() -> float:
-        began = time.perf_counter()
+        databases, began = Databases(settings, tmp_path), time.perf_counter()
         seen, views = clock.map_parallel(
             lambda question: question(),
             (lambda: databases.fetch_members(hosts), lambda: proxysql.fetch_states(pair, hosts)),
@@ -65,7 +68,7 @@ def test_the_gate_of_nine_members_and_two_proxies(servers: dict[str, Any], tmp_p
         return took
 
     def alone() -> float:
-        began = time.perf_counter()
+        databases, began = Databases(settings, tmp_path), time.perf_counter()
         databases.fetch_members({"shop-db-5": hosts["shop-db-5"]})
         return time.perf_counter() - began
 
@@ -74,4 +77,5 @@ def test_the_gate_of_nine_members_and_two_proxies(servers: dict[str, Any], tmp_p
         f"gate of {MEMBERS} members and 2 proxies: {took:.3f} s; the slowest member alone, window of {WINDOW_S:g} s "
         f"included: {slowest:.3f} s; ratio {took / slowest:.3f}, {1000 * (took - slowest):.0f} ms more (aim 50)"
     )
+    assert slowest >= WINDOW_S
     assert took < 1.25 * slowest, "the members are not queried in parallel"

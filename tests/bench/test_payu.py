@@ -14,7 +14,7 @@ from tests.support.woocommerce import WOOCOMMERCE
 
 ROUNDS = 5
 AIM_MORE_REQUESTS = 1
-TOKEN = "POST /pl/standard/user/oauth/authorize"  # counts once, because the token is valid for half a day
+TOKEN = "POST /pl/standard/user/oauth/authorize"  # a token is valid for half a day
 
 
 def order_s(buyer: Buyer, pays: str) -> tuple[float, str]:
@@ -27,6 +27,7 @@ def order_s(buyer: Buyer, pays: str) -> tuple[float, str]:
 @pytest.mark.timeout(1200)
 def test_an_order_through_payu(tmp_path: Path, tell: Tell) -> None:
     with payu_server() as payu, shop(tmp_path, payu) as made:
+        payu.asked.clear()  # saving the settings fetched the token and the payment methods
         order_s(Buyer(made), "cod")  # PHP compiles the pages
         looker = Buyer(made)
         looker.fill_cart()
@@ -43,12 +44,12 @@ def test_an_order_through_payu(tmp_path: Path, tell: Tell) -> None:
             began = time.monotonic()
             buyer.get(payu.orders[mine]["continueUrl"])
             online.append(seconds + time.monotonic() - began)
-        asked, needed = len(payu.asked), ROUNDS + 1
+        asked, needed = len(payu.asked), ROUNDS
     shown = "WooCommerce" if WOOCOMMERCE else "the small shop"
     ratio = median(online) / median(delivery)
     tell(
         f"an order through PayU, in {shown}: {median(online):.2f} s = {ratio:.2f} × one paid on delivery; "
         f"{asked} requests to PayU for {ROUNDS} orders, where the protocol needs {needed}"
     )
-    assert payu.asked.count(TOKEN) == 1
+    assert TOKEN not in payu.asked
     assert asked - needed <= AIM_MORE_REQUESTS

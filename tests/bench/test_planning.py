@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from tests.bench.bench_lab import Tell
 from tests.support.sample_platforms import make_platform, sound_facts
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.plan import find_ready_steps
@@ -17,9 +18,10 @@ LOOPS = 5_000_000  # about 0.25 s on the reference host
 
 
 def seconds(call: Callable[[], object]) -> float:
-    begin = time.perf_counter()
+    """Return a call's CPU seconds, which other load disturbs less than its duration."""
+    begin = time.process_time()
     call()
-    return time.perf_counter() - begin
+    return time.process_time() - begin
 
 
 def calibrate() -> float:
@@ -47,7 +49,7 @@ def big_platform(machines: int) -> Platform:
 
 
 @pytest.mark.parametrize(("there", "wanted"), [(2, 5000), (5000, 2), (2500, 5000)], ids=["up", "down", "half"])
-def test_planning_5000_vms(there: int, wanted: int, capsys: pytest.CaptureFixture[str]) -> None:
+def test_planning_5000_vms(there: int, wanted: int, tell: Tell) -> None:
     platform = big_platform(5000)
     facts = roomy(sound_facts(platform, web=there))
     calibration = calibrate()
@@ -55,17 +57,16 @@ def test_planning_5000_vms(there: int, wanted: int, capsys: pytest.CaptureFixtur
     plan = plan_tiers(platform, facts, {"web": wanted})
     played = seconds(lambda: simulate_timeline(plan, {}))
     looked = seconds(lambda: find_ready_steps(plan, frozenset()))
-    with capsys.disabled():
-        print(
-            f"\nplan {there} → {wanted}: {planned:.2f} s = {planned / calibration:.1f} loops, "
-            f"timeline {played:.2f} s, heads {looked:.3f} s, {len(plan.steps)} steps"
-        )
+    tell(
+        f"plan {there} → {wanted}: {planned:.2f} s = {planned / calibration:.1f} loops, "
+        f"timeline {played:.2f} s, heads {looked:.3f} s, {len(plan.steps)} steps"
+    )
     assert plan.refusals == ()
     assert planned < 4 * calibration  # under 1 s on the reference host
     assert played < 4 * calibration
 
 
-def test_planning_grows_in_proportion(capsys: pytest.CaptureFixture[str]) -> None:
+def test_planning_grows_in_proportion(tell: Tell) -> None:
     platform = big_platform(5000)
     facts = roomy(sound_facts(platform))
 
@@ -75,6 +76,5 @@ def test_planning_grows_in_proportion(capsys: pytest.CaptureFixture[str]) -> Non
         )
 
     ratio = took(4000) / took(1000)
-    with capsys.disabled():
-        print(f"\nfour times the VMs take {ratio:.1f} times as long")
+    tell(f"four times the VMs take {ratio:.1f} times as long")
     assert ratio < 8
