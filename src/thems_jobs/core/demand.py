@@ -54,7 +54,7 @@ class Demand:
 
 @dataclass(frozen=True)
 class Workers:
-    """The PHP workers of one web server, on average: the `busy` ones, and those of them that use or await the CPU."""
+    """The PHP workers of one web server, as medians: the `busy` ones, and those of them that use or await the CPU."""
 
     busy: float
     running: float

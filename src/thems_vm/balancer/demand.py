@@ -2,7 +2,7 @@
 
 `balancer`: for each line on stdin, print what HAProxy has seen since the previous one, as a line of JSON with the
 fields of `Sample` in core/demand.py. It exits at the end of stdin, or after a minute without a line.
-`web`: watch the shop's PHP workers for four seconds, and print {"busy": mean, "running": mean}.
+`web`: watch the shop's PHP workers for four seconds, and print {"busy": median, "running": median}.
 """
 
 import csv
@@ -14,13 +14,13 @@ import sys
 import time
 from contextlib import suppress
 from pathlib import Path
-from statistics import fmean
+from statistics import fmean, median
 
 from thems_vm.balancer.master import MASTER_SOCKET, ask_master
 
 MASTER = os.environ.get("THEMS_MASTER", MASTER_SOCKET)
 POLL_S, SILENCE_S = 0.2, 60
-WORKERS_S = 4.0  # requests that wait for a slow service wake up together, which for a moment looks like overload
+WORKERS_S = 4.0
 RATE_LIMITS_EVERY = 10  # samples; that table may have 50,000 entries
 COUNT = re.compile(r"(?:http_req_cnt|gpc0)=(\d+)")
 
@@ -94,12 +94,22 @@ def count_workers() -> tuple[int, int]:
     return busy, running
 
 
+def summarize_workers(polls: list[tuple[int, int]]) -> dict[str, float]:
+    """Return the medians of some results of `count_workers`, in which each counts once for each busy worker.
+
+    Requests that wait for a slow service wake up together, and queue for the CPU: a mean would look like overload.
+    The weights keep the pauses between waves of shoppers from looking like such a wait.
+    """
+    weighted = [poll for poll in polls for _ in range(poll[0])] or polls
+    return {"busy": median(one[0] for one in weighted), "running": median(one[1] for one in weighted)}
+
+
 def watch_workers() -> None:
     polls, ends_at = [count_workers()], time.monotonic() + WORKERS_S
     while time.monotonic() < ends_at:
         time.sleep(POLL_S)
         polls.append(count_workers())
-    print(json.dumps({"busy": fmean(one[0] for one in polls), "running": fmean(one[1] for one in polls)}))
+    print(json.dumps(summarize_workers(polls)))
 
 
 def main() -> None:
