@@ -21,14 +21,15 @@ def running(*command: str | Path) -> Iterator[None]:
 
 
 def cpu_s(*names: str) -> float:
-    """Return the CPU seconds that all processes with these names have used so far."""
-    ticks = 0
+    """Return the CPU seconds that the processes with these names have used so far, without those of lab VMs."""
+    ticks, own = 0, Path("/proc/self/ns/pid").readlink()
     for process in Path("/proc").glob("[0-9]*"):
         try:
             before, _, after = (process / "stat").read_text().rpartition(")")
+            namespace = (process / "ns" / "pid").readlink()
         except OSError:
             continue
-        if before.partition("(")[2] in names:
+        if before.partition("(")[2] in names and namespace == own:
             ticks += sum(int(field) for field in after.split()[11:13])
     return ticks / os.sysconf("SC_CLK_TCK")
 

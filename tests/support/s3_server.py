@@ -89,7 +89,7 @@ def install_minio() -> Path:
 def run_minio(folder: Path, authority: trustme.CA | None = None, region: str = "") -> Iterator[str]:
     """Run MinIO and yield HOST:PORT. With `authority`, it speaks TLS as `localhost`; its CA is FOLDER/ca.pem."""
     program, port = install_minio(), free_port()
-    (certificates := folder / "certs").mkdir()
+    (certificates := folder / "certs").mkdir(exist_ok=True)
     endpoint = f"{'localhost' if authority else '127.0.0.1'}:{port}"
     if authority:
         authority.cert_pem.write_to_path(folder / "ca.pem")
