@@ -15,7 +15,7 @@ from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.record import Claim
 from thems_jobs.jobs import scale
 
-SCHEDULES = int(os.environ.get("THEMS_SEEDS") or ("10000" if WHOLE else "40"))
+SCHEDULES = int(os.environ.get("THEMS_SEEDS") or ("1000" if WHOLE else "40"))
 
 
 @pytest.mark.timeout(0)

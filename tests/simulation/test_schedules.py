@@ -9,7 +9,8 @@ from tests.simulation.schedules import schedule_of
 from tests.simulation.simulate import SLICE, play
 from tests.support.sampling import WHOLE, seed
 
-SCHEDULES = int(os.environ.get("THEMS_SEEDS") or ("20000" if WHOLE else "25"))
+# One takes about a CPU second, and a shard has 20 minutes. `make simulate` plays 20,000.
+SCHEDULES = int(os.environ.get("THEMS_SEEDS") or ("1000" if WHOLE else "25"))
 
 
 @pytest.mark.timeout(0)  # THEMS_SEEDS may be any number; a looping run fails by itself

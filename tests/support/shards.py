@@ -5,14 +5,15 @@ from dataclasses import dataclass
 from pathlib import Path
 
 LIMIT_S = 20 * 60
-# Each test file below these is a shard, because it starts a lab or a shop, or measures the whole computer.
-BY_FILE = ("lab", "bench", "payu")
+# Each test file below these is a shard, because it starts a lab or a shop, or takes the whole computer.
+BY_FILE = ("lab", "bench", "payu", "simulation")
 EXTERNAL = ("jenkins", "s3")  # they change a system of the user's
 # Into how many shards pytest-split divides those that would exceed LIMIT_S.
 SPLITS = {
-    "integration/jobs": 2, "integration/roles": 4, "simulation": 6, "payu/test_books.py": 4,
+    "integration/jobs": 2, "integration/roles": 4, "payu/test_books.py": 4,
+    "simulation/test_every_kill.py": 9, "simulation/test_nights.py": 6, "bench/test_object_stores.py": 2,
     "lab/test_customize.py": 2, "lab/test_fault_matrix.py": 13, "lab/test_kill.py": 2, "lab/test_logs.py": 2,
-    "lab/test_minio.py": 4, "lab/test_monitoring.py": 3, "lab/test_store.py": 4,
+    "lab/test_minio.py": 4, "lab/test_monitoring.py": 3, "lab/test_store.py": 7,
     "lab/database/test_database_kill.py": 2, "lab/database/test_database_upgrade.py": 2,
     "lab/database/test_point_in_time.py": 6, "lab/database/test_secret_rotation.py": 3,
     "lab/database/test_wordpress_faults.py": 4,
@@ -61,7 +62,7 @@ def _find_path(file: Path) -> str:
 
 def _split(path: str) -> Iterator[Shard]:
     arguments = (f"tests/{path}", *(() if path.startswith(BY_FILE) else ("-n", "2", "--dist", "loadfile")))
-    if path not in SPLITS:
+    if not (count := SPLITS.get(path, 0)):
         yield Shard(path, arguments)
-    for group in range(1, SPLITS.get(path, 0) + 1):
-        yield Shard(f"{path}:{group}", (*arguments, f"--splits={SPLITS[path]}", f"--group={group}"))
+    for group in range(1, count + 1):  # the name has the count, so that a result never stands for other tests
+        yield Shard(f"{path}:{group}/{count}", (*arguments, f"--splits={count}", f"--group={group}"))
