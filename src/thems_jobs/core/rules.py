@@ -58,7 +58,7 @@ class TierUsage:
 
     def get(self, name: str) -> MachineUsage:
         """Return a VM's usage. A VM that does not exist yet is unused."""
-        return self.machines.get(name, MachineUsage())
+        return self.machines.get(name) or MachineUsage()
 
     @property
     def has_reachable_frontend(self) -> bool:

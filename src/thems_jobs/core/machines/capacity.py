@@ -63,19 +63,14 @@ def sort_for_removal(machines: Sequence[Machine], last: Collection[str] = ()) ->
     placed = [machine for machine in machines if machine.phase is Phase.SERVING or machine.name in last]
     idle = [machine for machine in machines if machine.phase is not Phase.SERVING and machine.name not in last]
     order = sorted(idle, key=lambda m: (m.phase is not Phase.DRAINING, m.exists, -parse_machine_number(m.name)))
-    groups: dict[tuple[bool, bool, bool], dict[str, list[Machine]]] = {}
-    for machine in sorted(placed, key=lambda m: parse_machine_number(m.name)):
-        group = (machine.name in last, is_serving(machine) and machine.reachable, machine.was_locked)
-        groups.setdefault(group, {}).setdefault(machine.node, []).append(machine)
-    tier_count = Counter(machine.node for machine in placed)  # including those that go last
-    for by_node in (groups[group] for group in sorted(groups)):
-        while by_node:
-            node = max(by_node, key=lambda node: (tier_count[node], parse_machine_number(by_node[node][-1].name)))
-            order.append(by_node[node].pop())
-            tier_count[node] -= 1
-            if not by_node[node]:
-                del by_node[node]
-    return order
+    groups = {m.name: (m.name in last, is_serving(m) and m.reachable, m.was_locked) for m in placed}
+    placed.sort(key=lambda m: (groups[m.name], -parse_machine_number(m.name)))
+    left = Counter(machine.node for machine in placed)  # including those that go last
+    on_node = dict[str, int]()  # by VM: how many its node still has when it is that node's next to go
+    for machine in placed:
+        on_node[machine.name] = left[machine.node]
+        left[machine.node] -= 1
+    return order + sorted(placed, key=lambda m: (groups[m.name], -on_node[m.name]))
 
 
 def relax_placement(platform: Platform, tier_name: str) -> Platform:
