@@ -14,12 +14,13 @@ PROXIES = 2
 
 
 def with_databases(platform: Platform, chance: random.Random) -> Platform:
-    """Return the platform with a database cluster of three or five members behind two proxies."""
+    """Return the platform with a database cluster of three or five members behind two proxies. It may grow to 7."""
     whole = draft_for_schedules(len(platform.proxmox.nodes))
     assert whole.database
     assert whole.database.cluster
     cluster = replace(whole.database.cluster, ca_file="ca.pem", backup=BackupConfig("/srv/backups", max_age_s=300.0))
-    database = replace(whole.tiers["db"], baseline=chance.choice((3, 3, 3, 5)))
+    network = replace(whole.tiers["db"].network, addresses="192.0.2.201-192.0.2.208")  # `init` has room for five
+    database = replace(whole.tiers["db"], baseline=chance.choice((3, 3, 3, 5)), maximum=7, network=network)
     tiers = {**platform.tiers, "db": database, "proxy": whole.tiers["proxy"]}
     return replace(platform, tiers=tiers, database=replace(whole.database, cluster=cluster))
 
