@@ -3,7 +3,6 @@
 import io
 import os
 import ssl
-import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection
@@ -56,7 +55,6 @@ def test_far_visitors(one_way_s: float, tmp_path: Path, tell: Tell) -> None:
         return time.monotonic() - began
 
     with s3_server(tmp_path / "store") as endpoint, far_line(one_way_s) as network, ThreadPoolExecutor(1) as far:
-        subprocess.run(["ip", "-n", Path(network).name, "link", "set", "lo", "up"], check=True)
         Buckets(store_in(tmp_path), f"http://{endpoint}").ensure({"uploads": BucketConfig(public=True, path=PATH)})
         login(endpoint, "thems").put_object("uploads", "2026/12/hat.jpg", io.BytesIO(os.urandom(200_000)), 200_000)
         home = start(

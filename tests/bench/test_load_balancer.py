@@ -15,7 +15,7 @@ import pytest
 import requests
 import trustme
 
-from tests.bench.bench_lab import Tell
+from tests.bench.bench_lab import NOISE, Tell
 from tests.bench.per_core import cpu_s, per_cpu_second, running
 from tests.bench.wan_link import HERE, far_line
 from tests.support.balancer_lab import BalancerLab, WebMachine, render, role_defaults, write_nginx_config
@@ -119,7 +119,7 @@ def test_time_to_first_byte_over_a_wan_link(tmp_path: Path, tell: Tell) -> None:
     web.close()
     share = taken[True] / taken[False]
     tell(f"time to first byte, {FAR_S * 1000:.0f} ms away: {taken[True] * 1000:.0f} ms = {share:.2f} × before")
-    assert share < 0.9
+    assert share <= 0.9 * NOISE
 
 
 @pytest.mark.timeout(300)

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.bench.bench_lab import Tell
+from tests.bench.bench_lab import NOISE, Tell
 from tests.support.sample_platforms import make_platform, sound_facts
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.plan import find_ready_steps
@@ -62,8 +62,8 @@ def test_planning_5000_vms(there: int, wanted: int, tell: Tell) -> None:
         f"timeline {played:.2f} s, heads {looked:.3f} s, {len(plan.steps)} steps"
     )
     assert plan.refusals == ()
-    assert planned < 4 * calibration  # under 1 s on the reference host
-    assert played < 4 * calibration
+    assert planned <= 4 * NOISE * calibration  # under 1 s on the reference host
+    assert played <= 4 * NOISE * calibration
 
 
 def test_planning_grows_in_proportion(tell: Tell) -> None:

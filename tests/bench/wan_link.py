@@ -37,7 +37,7 @@ def far_line(one_way_s: float) -> Iterator[str]:
         ip("link", "set", f"{name}-b", "netns", str(holder.pid))
         ip("address", "add", HERE, "peer", THERE, "dev", f"{name}-a")
         ip("link", "set", f"{name}-a", "up")
-        for change in (f"address add {THERE} peer {HERE} dev {name}-b", f"link set {name}-b up"):
+        for change in (f"address add {THERE} peer {HERE} dev {name}-b", f"link set {name}-b up", "link set lo up"):
             subprocess.run(["nsenter", f"--net={far}", "ip", *change.split()], check=True)
         over = threading.Event()
         carriers = [
