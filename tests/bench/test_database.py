@@ -47,7 +47,7 @@ def test_three_to_five(shop: DatabaseShop, tell: Tell) -> None:
     """The lower bound is one clone, boot and configuration, plus two consecutive state transfers."""
     with writing(shop.layout) as orders:
         began = time.monotonic()
-        run = shop.do("scale", "--tier", "db=5", "--event", "test", "--until", later(4), "--yes")
+        run = shop.run("scale", "--tier", "db=5", "--event", "test", "--until", later(4), "--yes")
         took = time.monotonic() - began
     copies = seconds_of(run, "join", "await-sync")
     bound = CLONE_S + BOOT_S + longest_of(run, "converge") + copies
@@ -58,7 +58,7 @@ def test_three_to_five(shop: DatabaseShop, tell: Tell) -> None:
     )
     assert not orders.refused
     assert SHORT or took <= AIM_OF_BOUND * bound
-    shop.do("scale", "--end", "test", "--yes")
+    shop.run("scale", "--end", "test", "--yes")
 
 
 def test_switchover_of_the_writer(shop: DatabaseShop, tell: Tell) -> None:
@@ -102,7 +102,7 @@ def test_recovery_after_a_full_crash(shop: DatabaseShop, tell: Tell) -> None:
 
     eventually(readable, "the databases cannot be read", READABLE_S)
     began = time.monotonic()
-    shop.do("galera-recover", "--bootstrap", newest, "--yes")
+    shop.run("galera-recover", "--bootstrap", newest, "--yes")
     took = time.monotonic() - began
     tell(
         f"full-crash recovery of three members: {took:.0f} s, {OTHERS_RECOVERY_S / took:.1f} × sooner than the "

@@ -42,14 +42,14 @@ def new(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NewShop]:
         change_platform(shop.layout, {"tiers.db.memory_mib": 1024})
         for command in (("template", "build"), ("provision",)):
             shop.run(*command, "--yes")
-        yield NewShop(shop, shop.layout.platform)
+        yield NewShop(**vars(shop))
 
 
 @pytest.fixture(autouse=True)
 def _empty_shop(new: NewShop) -> Iterator[None]:
     yield
     new.drop_tables()
-    new.shop.forget_shop()
+    new.forget_shop()
 
 
 def multiply_orders(old: OldSite) -> None:
@@ -72,7 +72,7 @@ def measure_plain_load_s(new: NewShop, old: OldSite, folder: Path, tell: Tell) -
     """Return the seconds that the client takes for a dump of the InnoDB tables. The database is empty afterwards."""
     new.drop_tables()
     left_out = (f"--ignore-table=old.{PREFIX}{name}" for name in ("visits", "flagged"))
-    layout, dump = new.shop.layout, old.dump(folder / "plain.sql", "--skip-add-locks", *left_out)
+    layout, dump = new.layout, old.dump(folder / "plain.sql", "--skip-add-locks", *left_out)
     client = ["mariadb", "--no-defaults", f"--host={layout.database_vip}", "--user=shop", "--ssl", "shop"]
     environment, began = os.environ | {"MYSQL_PWD": layout.database_passwords[1].read_text().strip()}, time.monotonic()
     with dump.open() as file, use_network(layout.netns):
@@ -106,7 +106,7 @@ def measure_copies_s(new: NewShop, old: OldSite, folder: Path, tell: Tell) -> di
 def measure_write_stop_s(new: NewShop, old: OldSite, tell: Tell) -> float:
     """Cut over under buyers, and return for how long neither shop took orders."""
     orders = list[int]()
-    with buying(old, new.shop.layout.netns, orders):
+    with buying(old, new.layout.netns, orders):
         run = new.run("import", "cut-over", "--skip-staging", "--yes")
     assert orders
     placed = new.query(f"SELECT id FROM {PREFIX}wc_orders WHERE id >= {min(orders)} AND status = 'wc-processing'")
@@ -121,8 +121,8 @@ def measure_write_stop_s(new: NewShop, old: OldSite, tell: Tell) -> float:
 
 
 def test_the_import_of_each_format_and_the_cut_over(new: NewShop, tell: Tell, tmp_path: Path) -> None:
-    with run_old_woocommerce(tmp_path, new.shop.layout.netns, "mariadb", has_hpos=True) as old:
-        with use_network(new.shop.layout.netns):
+    with run_old_woocommerce(tmp_path, new.layout.netns, "mariadb", has_hpos=True) as old:
+        with use_network(new.layout.netns):
             assert all(place_order(old.url) for _ in range(REAL - 1))
         multiply_orders(old)
         new.convert(tmp_path / "site", old.address)
@@ -131,7 +131,7 @@ def test_the_import_of_each_format_and_the_cut_over(new: NewShop, tell: Tell, tm
             measure_copies_s(new, old, tmp_path / "export", tell),
             measure_write_stop_s(new, old, tell),
         )
-        new.shop.forget_shop()
+        new.forget_shop()
         plain_s = min(first_s, measure_plain_load_s(new, old, tmp_path, tell))  # the host's load may have changed
     ratios = ", ".join(f"{name} {seconds / plain_s:.2f} ×" for name, seconds in copies_s.items())
     tell(f"{ratios}; aim ≤ {AIM_IMPORT}. Write stop {stopped_s / plain_s:.2f} ×; aim ≤ {AIM_STOPPED}")
@@ -154,7 +154,7 @@ def write_large_dump(old: OldSite, file: Path) -> int:
 
 def measure_peak_mb(new: NewShop, *arguments: str) -> float:
     """Run an import command, and return its peak memory, without children."""
-    run, peak_kib = new.shop.start("import", *arguments, platform=new.platform), 0
+    run, peak_kib = new.start("import", *arguments), 0
     while run.let_run(0.1).process.poll() is None:
         with suppress(OSError, IndexError):  # it has just ended
             peak_kib = int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{run.process.pid}/status").read_text())[0])
@@ -163,7 +163,7 @@ def measure_peak_mb(new: NewShop, *arguments: str) -> float:
 
 
 def test_memory_with_a_large_dump(new: NewShop, tell: Tell, tmp_path: Path) -> None:
-    with run_old_woocommerce(tmp_path, new.shop.layout.netns, "mariadb", has_hpos=True) as old:
+    with run_old_woocommerce(tmp_path, new.layout.netns, "mariadb", has_hpos=True) as old:
         rows, sources = write_large_dump(old, tmp_path / "shop.sql"), (str(old.root), str(tmp_path / "shop.sql"))
     peaks = {"assess": measure_peak_mb(new, "assess", *sources)}
     peaks["convert"] = measure_peak_mb(new, "convert", *sources, "--output", str(tmp_path / "large"))

@@ -31,25 +31,25 @@ OFF = "/etc/mysql/mariadb.conf.d/99-no-binlog.cnf"
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ArchivingShop]:
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ArchivingShop]:
     with with_archive(tmp_path_factory.mktemp("shop")) as archiving:
-        install_shop(archiving.shop, "--parts", WOOCOMMERCE)
+        install_shop(archiving, "--parts", WOOCOMMERCE)
         yield archiving
 
 
-def read_cpu_s(site: ArchivingShop, vm: Vm, *units: str) -> float:
+def read_cpu_s(shop: ArchivingShop, vm: Vm, *units: str) -> float:
     """Return the CPU seconds of these systemd units."""
-    output = site.shop.ssh(vm, "systemctl", "show", "--value", "--property=CPUUsageNSec", *units)
+    output = shop.ssh(vm, "systemctl", "show", "--value", "--property=CPUUsageNSec", *units)
     return sum(int(word) for word in output.split() if word.isdigit()) / 1e9
 
 
-def place_orders(site: ArchivingShop, count: int) -> int:
+def place_orders(shop: ArchivingShop, count: int) -> int:
     """Have two shoppers order without a pause. Return the number of orders."""
     orders, stop = Orders(), threading.Event()
 
     def shop() -> None:
-        with use_network(site.shop.layout.netns):
-            run_shopper(site.shop.layout, stop, orders, 0)
+        with use_network(shop.layout.netns):
+            run_shopper(shop.layout, stop, orders, 0)
 
     with ThreadPoolExecutor(2) as pool:
         for _ in range(2):
@@ -61,57 +61,57 @@ def place_orders(site: ArchivingShop, count: int) -> int:
     return len(orders.acknowledged)
 
 
-def measure_orders(site: ArchivingShop) -> dict[str, float]:
+def measure_orders(shop: ArchivingShop) -> dict[str, float]:
     """Return the CPU seconds for one order: of the writer's server, and of each tier's services."""
-    writer = site.shop.vm(find_writer(site.shop.layout))
+    writer = shop.vm(find_writer(shop.layout))
     assert writer
 
     def read_all() -> dict[str, float]:
-        tiers = {tier: sum(read_cpu_s(site, vm, "system.slice") for vm in site.shop.tier(tier)) for tier in TIERS}
-        return tiers | {"writer": read_cpu_s(site, writer, "mariadb.service")}
+        tiers = {tier: sum(read_cpu_s(shop, vm, "system.slice") for vm in shop.tier(tier)) for tier in TIERS}
+        return tiers | {"writer": read_cpu_s(shop, writer, "mariadb.service")}
 
     before = read_all()
-    count = place_orders(site, ORDERS)
+    count = place_orders(shop, ORDERS)
     return {name: (after - before[name]) / count for name, after in read_all().items()} | {"orders": count}
 
 
-def restart_members(site: ArchivingShop, archiving: bool) -> None:
+def restart_members(shop: ArchivingShop, archiving: bool) -> None:
     """Restart the members in turn, with or without the binlog and its archiver, and warm them up."""
     switch = f"rm -f {OFF}; pkill -CONT -x thems-binlog"
     if not archiving:
         switch = f'printf "[mysqld]\\nskip_log_bin\\n" > {OFF}; pkill -STOP -x thems-binlog'
-    for vm in site.shop.tier("db"):
-        site.shop.ssh(vm, f"sudo sh -ec '{switch}; systemctl restart mariadb'")
-    eventually(lambda: site.shop.start("galera-health", platform=site.platform).wait().code == 0, "unhealthy", 90)
-    place_orders(site, WARM_UP)
+    for vm in shop.tier("db"):
+        shop.ssh(vm, f"sudo sh -ec '{switch}; systemctl restart mariadb'")
+    eventually(lambda: shop.start("galera-health").wait().code == 0, "unhealthy", 90)
+    place_orders(shop, WARM_UP)
 
 
-def measure_replay_s(site: ArchivingShop, moment: int, file: Path) -> float:
+def measure_replay_s(shop: ArchivingShop, moment: int, file: Path) -> float:
     """Return the CPU seconds of a temporary VM that unpacks the backup, replays, checks all tables and exports one."""
     command = ("restore", "--to", format_moment(moment), "--export", str(file), "--table", "wp_users", "--yes")
-    run = site.shop.start(*command, platform=site.platform).until_step("converge", within_s=600)
-    vm = site.shop.vm(run.steps[-1][1])
+    run = shop.start(*command).until_step("converge", within_s=600)
+    vm = shop.vm(run.steps[-1][1])
     assert vm
-    site.shop.fault(do="lock", vm=vm.vmid, lock="backup")  # the lock keeps it running after the replay
-    before = read_cpu_s(site, vm, "system.slice", "user.slice")
+    shop.fault(do="lock", vm=vm.vmid, lock="backup")  # the lock keeps it running after the replay
+    before = read_cpu_s(shop, vm, "system.slice", "user.slice")
     run.until_step("replay", within_s=600)
-    after = read_cpu_s(site, vm, "system.slice", "user.slice")
-    site.shop.fault(do="lock", vm=vm.vmid, lock=None)
+    after = read_cpu_s(shop, vm, "system.slice", "user.slice")
+    shop.fault(do="lock", vm=vm.vmid, lock=None)
     assert run.wait().code == 0, run
     return after - before
 
 
-def test_the_cost_of_archiving_and_of_a_replay(site: ArchivingShop, tell: Tell, tmp_path: Path) -> None:
-    restart_members(site, archiving=False)
-    without = [measure_orders(site)]
-    restart_members(site, archiving=True)
-    site.run("backup", "--yes")
-    empty_s = measure_replay_s(site, pass_a_second(), tmp_path / "empty.sql")
-    archiving = [measure_orders(site), measure_orders(site)]
-    replay_s = measure_replay_s(site, pass_a_second(), tmp_path / "full.sql")
-    restart_members(site, archiving=False)
-    without.append(measure_orders(site))
-    restart_members(site, archiving=True)
+def test_the_cost_of_archiving_and_of_a_replay(shop: ArchivingShop, tell: Tell, tmp_path: Path) -> None:
+    restart_members(shop, archiving=False)
+    without = [measure_orders(shop)]
+    restart_members(shop, archiving=True)
+    shop.run("backup", "--yes")
+    empty_s = measure_replay_s(shop, pass_a_second(), tmp_path / "empty.sql")
+    archiving = [measure_orders(shop), measure_orders(shop)]
+    replay_s = measure_replay_s(shop, pass_a_second(), tmp_path / "full.sql")
+    restart_members(shop, archiving=False)
+    without.append(measure_orders(shop))
+    restart_members(shop, archiving=True)
 
     def compare(*names: str) -> float:
         on, off = (sum(one[name] for one in rounds for name in names) for rounds in (archiving, without))
@@ -128,9 +128,8 @@ def test_the_cost_of_archiving_and_of_a_replay(site: ArchivingShop, tell: Tell, 
     assert replay_s - empty_s <= AIM_REPLAY * NOISE * original_s
 
 
-def test_the_orders_lost_when_all_database_nodes_are_destroyed(site: ArchivingShop, tell: Tell) -> None:
-    shop = site.shop
-    site.run("backup", "--yes")
+def test_the_orders_lost_when_all_database_nodes_are_destroyed(shop: ArchivingShop, tell: Tell) -> None:
+    shop.run("backup", "--yes")
     with writing(shop.layout, sessions=2) as orders:
         orders.done.wait(23)
         with ThreadPoolExecutor(3) as pool:
@@ -138,9 +137,9 @@ def test_the_orders_lost_when_all_database_nodes_are_destroyed(site: ArchivingSh
         orders.done.set()
     shop.remove("db")
     began = time.monotonic()
-    site.run("provision", "--yes")
+    shop.run("provision", "--yes")
     provisioned = time.monotonic()
-    site.run("restore", "--to", find_window_end(site.run("restore", "--list").output), "--yes")
+    shop.run("restore", "--to", find_window_end(shop.run("restore", "--list").output), "--yes")
     ended = time.monotonic()
     with connect(shop.layout) as connection, connection.cursor() as cursor:
         cursor.execute("SELECT session, number FROM orders WHERE run = %s", (orders.run,))

@@ -94,7 +94,7 @@ def test_a_new_vm_takes_hardly_longer_with_a_release(shop: DatabaseShop, tell: T
     without = seconds_of_new_machine(shop.scale_to(3))
     shop.scale_to(2)
     assert run_lab("site", "--dir", shop.layout.directory).returncode == 0
-    shop.do("wordpress-update", "--yes")
+    shop.run("wordpress-update", "--yes")
     with_release = seconds_of_new_machine(shop.scale_to(3))
     shop.scale_to(2)
     more = quiet_s(with_release - without)
@@ -182,7 +182,7 @@ def quiet_s(seconds: float) -> float:
 def test_an_update_a_run_without_updates_and_a_rollback(shop: DatabaseShop, tell: Tell) -> None:
     def seconds(*command: str) -> float:
         began = time.monotonic()
-        shop.do(*command, "--yes")
+        shop.run(*command, "--yes")
         return time.monotonic() - began
 
     updates, hours, back = list[float](), list[float](), list[float]()

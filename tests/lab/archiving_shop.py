@@ -8,18 +8,18 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from tests.lab.database_shop import ShopWithPlatform
+from tests.lab.database_shop import DatabaseShop
 from tests.lab.shop import Vm
 from tests.lab.stages import restore
 from tests.support.waiting import eventually
 
 
-class ArchivingShop(ShopWithPlatform):
-    """The shop, and its platform file."""
+class ArchivingShop(DatabaseShop):
+    """A shop that archives its binlogs."""
 
     def fetch_recovery(self) -> dict[str, Any]:
         """Return the key `recovery` of `status --json`."""
-        recovery: dict[str, Any] = json.loads(self.shop.start("status", "--json", platform=self.platform).wait().output)
+        recovery: dict[str, Any] = json.loads(self.start("status", "--json").wait().output)
         return dict(recovery["recovery"])
 
     def await_archived(self, moment: int) -> None:
@@ -34,7 +34,7 @@ class ArchivingShop(ShopWithPlatform):
     def switch_on(self, *vms: Vm) -> None:
         """Power VMs on."""
         for vm in vms:
-            self.shop.client.await_task(self.shop.client.call("POST", f"/nodes/{vm.node}/qemu/{vm.vmid}/status/start"))
+            self.client.await_task(self.client.call("POST", f"/nodes/{vm.node}/qemu/{vm.vmid}/status/start"))
 
 
 def format_moment(moment: int) -> str:
@@ -58,4 +58,4 @@ def pass_a_second() -> int:
 def with_archive(folder: Path) -> Iterator[ArchivingShop]:
     """Yield a platform with MinIO that has its backups there, and has taken the first."""
     with restore("minio-database", folder) as shop:
-        yield ArchivingShop(shop, shop.layout.platform)
+        yield ArchivingShop(**vars(shop))

@@ -3,19 +3,14 @@
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 
 from tests.lab.orders import connect
-from tests.lab.shop import RECORD, Run, Shop
+from tests.lab.shop import RECORD, Shop
 
 
 class DatabaseShop(Shop):
     """A shop whose platform has a database cluster of its own."""
-
-    def do(self, *arguments: str, exit_code: int = 0) -> Run:
-        """Run a command to its end."""
-        return self.run(*arguments, exit_code=exit_code)
 
     def members(self) -> list[str]:
         """Return the database nodes that serve, by the tags in Proxmox."""
@@ -23,7 +18,7 @@ class DatabaseShop(Shop):
 
     def health(self) -> dict[str, object]:
         """Return the report of galera-health, which must succeed."""
-        run = self.do("galera-health", "--json")
+        run = self.run("galera-health", "--json")
         report: dict[str, object] = json.loads(run.output)
         return report
 
@@ -64,24 +59,12 @@ class DatabaseShop(Shop):
             self.client.await_task(self.client.call("DELETE", f"{path}?purge=1"))
 
 
-@dataclass
-class ShopWithPlatform:
-    """A shop that is run with another platform file than the lab's."""
-
-    shop: DatabaseShop
-    platform: Path
-
-    def run(self, *arguments: str, exit_code: int = 0) -> Run:
-        """Run a command to its end."""
-        return self.shop.run(*arguments, platform=self.platform, exit_code=exit_code)
-
-
 @contextmanager
 def with_database(provisioned: Shop, folder: Path) -> Iterator[DatabaseShop]:
     """Provision proxies and a new cluster. Remove them afterwards, because other tests do not expect them."""
     shop = DatabaseShop(provisioned.layout, provisioned.client, folder)
     try:
-        shop.do("provision", "--yes")
+        shop.run("provision", "--yes")
         yield shop
     finally:
         shop.remove_database()

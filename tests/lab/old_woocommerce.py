@@ -15,7 +15,7 @@ import pytest
 import requests
 import yaml
 
-from tests.lab.database_shop import ShopWithPlatform
+from tests.lab.database_shop import DatabaseShop
 from tests.lab.orders import connect
 from tests.lab.real_lab import run_lab
 from tests.lab.wordpress_shop import picture
@@ -114,8 +114,8 @@ def buying(site: OldSite, netns: Path, acknowledged: list[int]) -> Iterator[None
         one.result()
 
 
-class NewShop(ShopWithPlatform):
-    """The platform with object storage, and its platform file."""
+class NewShop(DatabaseShop):
+    """The platform that an old shop moves to."""
 
     def convert(self, output: Path, *sources: str) -> None:
         """Convert the old shop, and name its manifest in the platform file."""
@@ -124,19 +124,19 @@ class NewShop(ShopWithPlatform):
 
     def install_empty_shop(self) -> None:
         """Deploy the lab's small shop, as `up` does."""
-        assert run_lab("site", "--dir", self.shop.layout.directory).returncode == 0
-        self.use_manifest(self.shop.layout.site)
+        assert run_lab("site", "--dir", self.layout.directory).returncode == 0
+        self.use_manifest(self.layout.site)
         self.run("wordpress-update", "--yes")
 
     def use_manifest(self, folder: Path) -> None:
         """Name the site manifest in `folder` in the platform file."""
-        document = yaml.safe_load(self.platform.read_text())
+        document = yaml.safe_load(self.layout.platform.read_text())
         document["shop"]["manifest"] = str(folder / "site.yaml")
-        self.platform.write_text(yaml.safe_dump(document))
+        self.layout.platform.write_text(yaml.safe_dump(document))
 
     def query(self, sql: str) -> list[tuple[Any, ...]]:
         """Return a query's rows."""
-        with connect(self.shop.layout) as connection, connection.cursor() as cursor:
+        with connect(self.layout) as connection, connection.cursor() as cursor:
             cursor.execute(sql)
             return list(cursor.fetchall())
 

@@ -27,31 +27,31 @@ def expect_no_errors(shop: DatabaseShop, after: str) -> None:
         shop.ssh(vm, f"echo {after} | systemd-cat --identifier=marker")
 
     def have_all_arrived() -> bool:
-        lines = map(json.loads, shop.do("logs", "--json", after).output.splitlines())
+        lines = map(json.loads, shop.run("logs", "--json", after).output.splitlines())
         return {line["machine"] for line in lines if line["app"] == "marker"} == {vm.name for vm in vms}
 
     eventually(have_all_arrived, f"the entries after {after} did not arrive", ARRIVE_S)
-    assert shop.do("logs", "--errors", "--since", "1d").output == "", f"errors after {after}"
+    assert shop.run("logs", "--errors", "--since", "1d").output == "", f"errors after {after}"
 
 
 def test_planned_work_logs_no_errors(tmp_path: Path) -> None:
     with restore("templates", tmp_path) as shop:
         done = run_lab("log-server", "--dir", shop.layout.directory)
         assert done.returncode == 0, done.stderr
-        shop.do("template", "build", "--yes")
-        shop.do("provision", "--yes")  # two members join by SST
-        shop.do("wordpress-update", "--yes")
+        shop.run("template", "build", "--yes")
+        shop.run("provision", "--yes")  # two members join by SST
+        shop.run("wordpress-update", "--yes")
         expect_no_errors(shop, "provisioning")
         with shopping(shop):
-            shop.do("scale", "--tier", "db=5", "--tier", "web=3", "--event", "sale", "--until", later(4), "--yes")
-            shop.do("scale", "--end", "sale", "--yes")
+            shop.run("scale", "--tier", "db=5", "--tier", "web=3", "--event", "sale", "--until", later(4), "--yes")
+            shop.run("scale", "--end", "sale", "--yes")
             expect_no_errors(shop, "scaling")
             edit(shop, "1.1.0")
-            shop.do("wordpress-update", "--yes")
-            shop.do("backup", "--yes")
+            shop.run("wordpress-update", "--yes")
+            shop.run("backup", "--yes")
         expect_no_errors(shop, "deploying")
         today = datetime.now(ZoneInfo(read_platform(shop.layout.platform, {}).time_zone)).date()
-        shop.do("daily-report", "--day", str(today), "--report-dir", str(tmp_path / "day"))
+        shop.run("daily-report", "--day", str(today), "--report-dir", str(tmp_path / "day"))
         page = (tmp_path / "day" / "report.html").read_text()
         assert "Errors in the server logs" not in page
         assert 'class="outages"' not in page

@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 
 from tests.lab.archived import NAME, archive_of
-from tests.lab.database_shop import ShopWithPlatform
+from tests.lab.database_shop import DatabaseShop
 from tests.lab.shop import Vm, kill_in_turn
 from tests.lab.stages import restore
 from tests.lab.store_shop import Objects, in_use, new_authority, read_key, store_is_whole, store_told
@@ -36,20 +36,20 @@ PROGRAMS = ("etcd", "master", "volume", "filer", "s3")
 BACK_S = 60  # from killing a service until its node reads and writes objects again
 
 
-class StoreShop(ShopWithPlatform):
+class StoreShop(DatabaseShop):
     """A platform's object storage, operated through the command line."""
 
     def machines(self) -> list[Vm]:
-        return self.shop.tier("store")
+        return self.tier("store")
 
     def show(self, vm: Vm) -> dict[str, Any]:
         """Return the output of `thems-store show` on a node."""
-        return store_told(self.shop, vm)
+        return store_told(self, vm)
 
     def power(self, vm: Vm, how: str) -> None:
         """Start a VM or power it off."""
         path = f"/nodes/{vm.node}/qemu/{vm.vmid}/status/{how}"
-        self.shop.client.await_task(self.shop.client.call("POST", path))
+        self.client.await_task(self.client.call("POST", path))
 
     def starts(self, vm: Vm) -> bool:
         """Start a VM; return False if the lab refuses, as it may right after a stop."""
@@ -62,28 +62,28 @@ class StoreShop(ShopWithPlatform):
         """Return the resident memory of the storage services on a node, in MiB."""
         units = " ".join(f"store@{program}.service" for program in PROGRAMS)
         processes = f"$(systemctl show --value --property MainPID {units} | xargs)"
-        return sum(map(int, self.shop.ssh(vm, f'ps -o rss= -p "{processes}"').split())) / 1024
+        return sum(map(int, self.ssh(vm, f'ps -o rss= -p "{processes}"').split())) / 1024
 
     def started(self) -> list[str]:
         """Return the start times of the SeaweedFS services."""
         units = [f"store@{program}" for program in PROGRAMS if program != "etcd"]
         asked = ("systemctl", "show", "--property=ExecMainStartTimestampMonotonic", *units)
-        return [self.shop.ssh(vm, *asked) for vm in self.machines()]
+        return [self.ssh(vm, *asked) for vm in self.machines()]
 
     def is_whole(self) -> bool:
         """Return whether all nodes are ready and every volume has two replicas."""
-        return store_is_whole(self.shop)
+        return store_is_whole(self)
 
 
 @pytest.fixture
 def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StoreShop]:
     """Object storage with three nodes."""
     with restore("seaweedfs", tmp_path_factory.mktemp("shop")) as shop:
-        yield StoreShop(shop, shop.layout.platform)
+        yield StoreShop(**vars(shop))
 
 
 def test_no_acknowledged_object_is_lost_whatever_dies_joins_or_leaves(store: StoreShop) -> None:
-    with in_use(store.shop, [vm.address for vm in store.machines()]) as objects:
+    with in_use(store, [vm.address for vm in store.machines()]) as objects:
         kill_every_program(store, objects)
         kill_a_machine(store, objects)
         grow_and_shrink(store, objects)
@@ -92,7 +92,7 @@ def test_no_acknowledged_object_is_lost_whatever_dies_joins_or_leaves(store: Sto
 
 
 def test_objects_outlive_their_vms_and_upgrades(store: StoreShop, tmp_path: Path) -> None:
-    with in_use(store.shop, [vm.address for vm in store.machines()]) as objects:
+    with in_use(store, [vm.address for vm in store.machines()]) as objects:
         objects.wait_for_more()
         replace_a_dead_machine(store, objects)
         upgrade_packages(store, objects, tmp_path)
@@ -101,7 +101,7 @@ def test_objects_outlive_their_vms_and_upgrades(store: StoreShop, tmp_path: Path
 
 
 def test_objects_survive_a_power_failure_and_the_loss_of_all_metadata(store: StoreShop, tmp_path: Path) -> None:
-    with in_use(store.shop, [vm.address for vm in store.machines()]) as objects:
+    with in_use(store, [vm.address for vm in store.machines()]) as objects:
         objects.wait_for_more()
         expect_written_through(objects, tmp_path)
     print("memory of a VM's five programs:", *(f"{store.memory_mib(vm):.0f} MiB" for vm in store.machines()))
@@ -117,21 +117,21 @@ def test_admitting_a_node_removes_a_member_only_if_its_etcd_is_down(store: Store
 
     def admit(vm: Vm) -> set[str]:
         options = ("--name", "shop-store-6", "--address", "10.77.0.34", "--gone", vm.address)
-        return set(json.loads(store.shop.ssh(first, "sudo", "thems-store", "admit", *options))["machines"].values())
+        return set(json.loads(store.ssh(first, "sudo", "thems-store", "admit", *options))["machines"].values())
 
-    store.shop.ssh(second, "sudo", "systemctl", "restart", "store@etcd")
-    store.shop.ssh(second, "until curl --fail --silent http://127.0.0.1:2379/health; do sleep 0.1; done")
+    store.ssh(second, "sudo", "systemctl", "restart", "store@etcd")
+    store.ssh(second, "until curl --fail --silent http://127.0.0.1:2379/health; do sleep 0.1; done")
     assert admit(second) == {first.address, second.address, third.address, "10.77.0.34"}
-    store.shop.ssh(first, "sudo", "thems-store", "forget", "--address", "10.77.0.34")
+    store.ssh(first, "sudo", "thems-store", "forget", "--address", "10.77.0.34")
     store.power(third, "stop")
     peers = "curl --silent http://127.0.0.1:2379/metrics | grep --count '^etcd_network_active_peers.* 1$'"
-    eventually(lambda: store.shop.ssh(first, peers).strip() == "1", "etcd does not notice the lost member", 60)
+    eventually(lambda: store.ssh(first, peers).strip() == "1", "etcd does not notice the lost member", 60)
     assert admit(third) == {first.address, second.address, "10.77.0.34"}
 
 
 def test_provision_admits_a_node_whose_etcd_member_was_removed(store: StoreShop) -> None:
     first, _, removed = store.machines()
-    store.shop.ssh(first, "sudo", "thems-store", "forget", "--address", removed.address)
+    store.ssh(first, "sudo", "thems-store", "forget", "--address", removed.address)
     eventually(lambda: not store.show(removed)["joined"], "the removed member keeps running", 60)
     store.run("provision", "store", "--yes")
     eventually(store.is_whole, "the store is not healthy after a node was admitted again", 180)
@@ -139,19 +139,19 @@ def test_provision_admits_a_node_whose_etcd_member_was_removed(store: StoreShop)
 
 def test_the_key_and_the_ca_are_rotated_while_objects_are_written_and_read(store: StoreShop) -> None:
     first, started = store.machines()[0], store.started()
-    with in_use(store.shop, [vm.address for vm in store.machines()]) as objects:
-        store.shop.layout.store_key.write_text(secrets.token_hex(20))
-        objects.secrets.append(read_key(store.shop))  # clients know both, as web servers do
+    with in_use(store, [vm.address for vm in store.machines()]) as objects:
+        store.layout.store_key.write_text(secrets.token_hex(20))
+        objects.secrets.append(read_key(store))  # clients know both, as web servers do
         store.run("provision", "store", "--yes")
         del objects.secrets[0]
         objects.wait_for_more()
         told(objects, "another key")
-        authority = new_authority(store.shop)
+        authority = new_authority(store)
         store.run("provision", "store", "--yes")
         objects.wait_for_more()
         told(objects, "another authority")
     objects.expect_all()
-    assert store.shop.ssh(first, "sudo", "cat", "/etc/thems-store/ca.pem") == authority.read_text()
+    assert store.ssh(first, "sudo", "cat", "/etc/thems-store/ca.pem") == authority.read_text()
     assert store.started() == started, "SeaweedFS was restarted"
     assert store.is_whole()
     assert "Nothing to do" in store.run("provision", "store", "--yes").said
@@ -176,10 +176,10 @@ SAME = "return md5(str_repeat('{who} {number} ', 400000)) === md5_file(UPLOADS .
 
 def test_each_upload_is_kept_while_a_vm_of_the_store_dies(store: StoreShop, tmp_path: Path) -> None:
     """Web servers write through a load balancer. The storage nodes die in turn, including the leader."""
-    secret = hashlib.sha256(f"s3 shop {read_key(store.shop)}".encode()).hexdigest()
+    secret = hashlib.sha256(f"s3 shop {read_key(store)}".encode()).hexdigest()
     addresses, machines = [f"{vm.address}:8333" for vm in store.machines()], store.machines()
     with ExitStack() as running:
-        with use_network(store.shop.layout.netns):
+        with use_network(store.layout.netns):
             (tmp_path / "balancer").mkdir()
             balancer = BalancerLab(
                 tmp_path / "balancer", balancer_media={"/wp-content/uploads/": "uploads"},
@@ -220,7 +220,7 @@ def told(objects: Objects, what: str) -> None:
 def kill_every_program(store: StoreShop, objects: Objects) -> None:
     for number, program in enumerate(PROGRAMS):
         vm = store.machines()[number % 3]
-        store.shop.ssh(vm, "sudo", "systemctl", "kill", "--signal", "KILL", f"store@{program}.service")
+        store.ssh(vm, "sudo", "systemctl", "kill", "--signal", "KILL", f"store@{program}.service")
         objects.wait_for_more()
         eventually(store.is_whole, f"the store is not healthy after {program} was killed", BACK_S)
         told(objects, f"{program} killed")
@@ -239,9 +239,9 @@ def kill_a_machine(store: StoreShop, objects: Objects) -> None:
 
 def grow_and_shrink(store: StoreShop, objects: Objects) -> None:
     """Add a node and remove one, killing the run after every kind of step."""
-    provision = partial(store.shop.start, "provision", "store", "--yes", platform=store.platform)
+    provision = partial(store.start, "provision", "store", "--yes")
     for count in (4, 3):
-        change_platform(store.shop.layout, {"tiers.store.baseline": count})
+        change_platform(store.layout, {"tiers.store.baseline": count})
         steps = kill_in_turn(lambda kill: provision(on_step=kill))
         assert len({action for action, _ in steps}) >= 4, f"killed only after {steps}"
         assert len(store.machines()) == count
@@ -264,16 +264,16 @@ def replace_a_dead_machine(store: StoreShop, objects: Objects) -> None:
 def upgrade_packages(store: StoreShop, objects: Objects, folder: Path) -> None:
     """Upgrade every storage node in place. The leader goes last, because each election stalls writes."""
     before = {vm.vmid for vm in store.machines()}
-    with archive_of(store.shop, ["store"], folder) as archive:
+    with archive_of(store, ["store"], folder) as archive:
         archive.publish(Package(NAME, "2"))
-        run = store.shop.start("os-upgrade", "store", "--yes", platform=store.platform)
+        run = store.start("os-upgrade", "store", "--yes")
         run.until_step("leave", within_s=600)
         staying = [vm for vm in store.machines() if ("leave", vm.name) not in run.steps]
         (leader,) = (vm.name for vm in staying if store.show(vm)["leader"])
         assert run.wait(1200).code == 0, run
     assert [name for action, name in run.steps if action == "leave"][2:] == [leader]
     assert {vm.vmid for vm in store.machines()} == before
-    versions = {store.shop.ssh(vm, f"dpkg-query -W -f '${{Version}}' {NAME}").strip() for vm in store.machines()}
+    versions = {store.ssh(vm, f"dpkg-query -W -f '${{Version}}' {NAME}").strip() for vm in store.machines()}
     assert versions == {"2"}
     eventually(store.is_whole, "the store is not healthy after an OS upgrade", 180)
     told(objects, "new packages on all VMs")
@@ -310,14 +310,14 @@ def switch_everything_off(store: StoreShop, objects: Objects) -> None:
 def lose_all_names(store: StoreShop, objects: Objects) -> None:
     """Follow the metadata recovery in docs/how-to/object-store.md."""
     store.run("backup", "--yes")
-    (saved,) = store.shop.layout.backups.glob("*.tar.gz")
+    (saved,) = store.layout.backups.glob("*.tar.gz")
     first, *_ = vms = store.machines()
     for vm in vms:
-        store.shop.ssh(vm, "sudo", "thems-store", "rejoin")
-    store.shop.ssh(first, "sudo", "thems-store", "join", "--new")
+        store.ssh(vm, "sudo", "thems-store", "rejoin")
+    store.ssh(first, "sudo", "thems-store", "join", "--new")
     eventually(lambda: store.show(first)["ready"], "the first VM does not start", 60)
     store.run("provision", "store", "--yes")
-    store.shop.ssh(first, "sudo", "thems-store", "load-names", given=saved)
+    store.ssh(first, "sudo", "thems-store", "load-names", given=saved)
     eventually(store.is_whole, "the store is not healthy", 120)
     objects.expect_all()
 
@@ -327,18 +327,18 @@ def let_old_versions_expire(store: StoreShop, objects: Objects) -> None:
     first, client = store.machines()[0], next(objects.clients())
 
     def versions() -> list[bytes]:
-        store.shop.ssh(first, "sudo", "thems-store", "expire")
-        with use_network(store.shop.layout.netns):
+        store.ssh(first, "sudo", "thems-store", "expire")
+        with use_network(store.layout.netns):
             found = client.list_objects("uploads", include_version=True)
             return [client.get_object("uploads", "hat.jpg", version_id=version.version_id).data for version in found]
 
-    with use_network(store.shop.layout.netns):
+    with use_network(store.layout.netns):
         for content in (b"old", b"new"):
             client.put_object("uploads", "hat.jpg", io.BytesIO(content), len(content))
     assert versions() == [b"new", b"old"]
     store.run("backup", "--yes")
-    *_, saved = sorted(store.shop.layout.backups.glob("*.tar.gz"))
-    store.shop.ssh(first, "sudo", "thems-store", "load-names", "--force", given=backdate(saved))
+    *_, saved = sorted(store.layout.backups.glob("*.tar.gz"))
+    store.ssh(first, "sudo", "thems-store", "load-names", "--force", given=backdate(saved))
     assert versions() == [b"new"]
     objects.expect_all()
 
@@ -377,11 +377,11 @@ def fill_a_disk(store: StoreShop) -> None:
         f"mount -t tmpfs -o size=$(($(du -sm {old} | cut -f1) + 4))m tmpfs {own}", f"cp -a {old}/. {own}/",
         f"chown thems-store {own}", "systemctl start store@volume",
     )  # fmt: skip
-    store.shop.ssh(vm, f"sudo sh -ec '{'; '.join(commands)}'")
-    with in_use(store.shop, [vm.address for vm in store.machines()]) as objects:
+    store.ssh(vm, f"sudo sh -ec '{'; '.join(commands)}'")
+    with in_use(store, [vm.address for vm in store.machines()]) as objects:
         for _ in range(20):
             objects.wait_for_more()
     told(objects, "a full disk")
-    used = store.shop.ssh(vm, f"sudo df --output=pcent {own}").split()[-1]
+    used = store.ssh(vm, f"sudo df --output=pcent {own}").split()[-1]
     assert int(used.rstrip("%")) >= 95, f"the disk is not full: {used}"
     objects.expect_all()

@@ -150,7 +150,7 @@ def expect_no_visitor_gets(shop: DatabaseShop, mistake: str, said: str) -> None:
     before = releases(shop)
     edit(shop, "1.2.0", mistake)
     with shopping(shop):
-        run = shop.do("wordpress-update", "--yes", exit_code=6)
+        run = shop.run("wordpress-update", "--yes", exit_code=6)
     assert said in run.said
     assert releases(shop) == before
 

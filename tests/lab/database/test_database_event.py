@@ -16,10 +16,10 @@ pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
 def test_an_event_scales_database_and_web_in_one_plan_and_no_order_is_lost(shop: DatabaseShop) -> None:
     with writing(shop.layout) as orders:
-        up = shop.do("scale", "--tier", "db=5", "--tier", "web=3", "--event", "test", "--until", later(4), "--yes")
+        up = shop.run("scale", "--tier", "db=5", "--tier", "web=3", "--event", "test", "--until", later(4), "--yes")
         assert len(shop.members()) == 5
         assert up.steps.index(("serve", "shop-db-5")) < up.steps.index(("add-backend", "shop-web-3"))
-        down = shop.do("scale", "--end", "test", "--yes")
+        down = shop.run("scale", "--end", "test", "--yes")
         assert shop.members() == ["shop-db-1", "shop-db-2", "shop-db-3"]
     (copy,) = [target for action, target in down.steps if action == "backup"]
     assert copy in shop.members()
@@ -49,7 +49,7 @@ def test_two_standby_databases_rejoin_by_ist(shop: DatabaseShop) -> None:
         assert "Receiving IST:" in shop.ssh(vm, "sudo journalctl --boot --unit mariadb")
         upgraded_at = shop.ssh(vm, "sudo find /var/lib/mysql/mariadb_upgrade_info -size +0 -printf %T@")
         assert float(upgraded_at) < orders.run, "the system tables were upgraded during the scale-out"
-    shop.do("scale", "--end", "test", "--yes")
+    shop.run("scale", "--end", "test", "--yes")
 
 
 def test_a_scale_out_that_is_killed_while_two_databases_join_can_be_cancelled(shop: DatabaseShop) -> None:
@@ -60,7 +60,7 @@ def test_a_scale_out_that_is_killed_while_two_databases_join_can_be_cancelled(sh
         wish = ("scale", "--tier", "db=5", "--event", "test", "--until", later(4), "--yes")
         assert shop.start(*wish, platform=platform, on_step=both).wait().code == -signal.SIGKILL
         eventually(lambda: shop.start("scale", "--end", "test", "--dry-run").wait().code == 0, "gates stay closed", 60)
-        shop.do("scale", "--end", "test", "--yes")
+        shop.run("scale", "--end", "test", "--yes")
     assert not orders.refused, orders.refused[:3]
     assert len(shop.tier("db")) == 3
     shop.health()

@@ -25,7 +25,7 @@ def test_a_partitioned_member_loses_no_order_closes_the_gates_and_rejoins(shop: 
     with writing(shop.layout) as orders:
         shop.fault(do="cut", vm=cut.vmid, cut=True)
         orders.wait_for_more()
-        told = json.loads(shop.do("galera-health", "--json", exit_code=4).output)
+        told = json.loads(shop.run("galera-health", "--json", exit_code=4).output)
         assert cut.name in {refusal["subject"] for refusal in told["refusals"]}, told["refusals"]
         shop.fault(do="cut", vm=cut.vmid, cut=False)
         eventually(well, f"{cut.name} does not come back", 90)

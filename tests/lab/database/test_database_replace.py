@@ -22,7 +22,7 @@ def test_a_new_cluster_is_healthy(shop: DatabaseShop) -> None:
 @in_turn("the writer is replaced")
 def test_the_writer_is_replaced_after_a_switchover(shop: DatabaseShop) -> None:
     with writing(shop.layout) as orders:
-        run = shop.do("provision", "--replace", "shop-db-1", "--yes")
+        run = shop.run("provision", "--replace", "shop-db-1", "--yes")
     assert "shop-db-1" not in shop.members()
     assert len(shop.members()) == 3
     assert run.steps.index(("serve", "shop-db-4")) < run.steps.index(("drain", "shop-db-1"))
@@ -64,7 +64,7 @@ def test_gates_refuse_database_changes_and_name_the_cause(shop: DatabaseShop) ->
     member = shop.tier("db")[-1]
     with connect(shop.layout, member.address, "thems") as connection, connection.cursor() as cursor:
         cursor.execute("SET GLOBAL wsrep_desync = ON")
-        run = shop.do("scale", "--tier", "db=5", "--event", "test", "--until", later(4), "--yes", exit_code=4)
+        run = shop.run("scale", "--tier", "db=5", "--event", "test", "--until", later(4), "--yes", exit_code=4)
         cursor.execute("SET GLOBAL wsrep_desync = OFF")
     found = {(refusal["reference"], refusal["subject"]) for refusal in run.report["refusals"]}
     assert ("galera-maintenance", member.name) in found, run

@@ -25,15 +25,15 @@ def rows(shop: DatabaseShop) -> list[tuple[Any, ...]]:
 
 def test_the_newest_backup_is_verified_on_a_temporary_vm(shop: DatabaseShop) -> None:
     with writing(shop.layout) as orders:
-        shop.do("backup", "--yes")
+        shop.run("backup", "--yes")
         saved = newest(shop)
-        assert "Nothing to do" in shop.do("backup", "--if-older", "1", "--yes").said
-        run = shop.do("restore-test", "--yes")
+        assert "Nothing to do" in shop.run("backup", "--if-older", "1", "--yes").said
+        run = shop.run("restore-test", "--yes")
         print(f"{run.said}\n{len(orders.acknowledged)} orders, {orders.longest_gap_s:.2f} s without one")
         assert f"of {saved} are intact" in run.said
         assert {action for action, _ in run.steps} >= {"clone", "converge", "verify-backup", "destroy"}
         assert len(shop.tier("db")) == len(shop.members()) == 3
-        assert "Nothing to do" in shop.do("restore-test", "--yes").said
+        assert "Nothing to do" in shop.run("restore-test", "--yes").said
         assert not orders.refused
     shop.health()
 
@@ -50,14 +50,14 @@ def test_after_data_loss_the_cluster_is_restored_from_the_named_backup(shop: Dat
     with writing(shop.layout):
         pass
     before = rows(shop)
-    shop.do("backup", "--yes")
+    shop.run("backup", "--yes")
     name = newest(shop)
     with writing(shop.layout) as late:
         pass
     with connect(shop.layout) as connection, connection.cursor() as cursor:
         cursor.execute("DELETE FROM orders WHERE run <> %s", (late.run,))
     damaged = rows(shop)
-    assert name in shop.do("restore", exit_code=4).said
+    assert name in shop.run("restore", exit_code=4).said
     killed = kill_in_turn(lambda kill: shop.start("restore", name, "--yes", on_step=kill))
     assert {action for action, _ in killed} >= {
         "stop-db",
@@ -70,10 +70,10 @@ def test_after_data_loss_the_cluster_is_restored_from_the_named_backup(shop: Dat
     }
     assert rows(shop) == before
     expect_health_after_sst(shop)
-    assert "Nothing to do" in shop.do("restore", name, "--yes").said
+    assert "Nothing to do" in shop.run("restore", name, "--yes").said
     kept = newest(shop)
     assert kept != name, "the damaged data is in no backup"
-    run = shop.do("restore", kept, "--yes")
+    run = shop.run("restore", kept, "--yes")
     print(run.said)
     assert rows(shop) == damaged, "the orders placed after the first backup are lost"
     with writing(shop.layout) as orders:

@@ -30,7 +30,7 @@ SALT = "echo md5(wp_salt('logged_in'));"
 @pytest.fixture
 def new(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NewShop]:
     with restore("minio-database", tmp_path_factory.mktemp("shop")) as shop:
-        yield NewShop(shop, shop.layout.platform)
+        yield NewShop(**vars(shop))
 
 
 def run_killed(new: NewShop, *arguments: str) -> set[str]:
@@ -41,19 +41,19 @@ def run_killed(new: NewShop, *arguments: str) -> set[str]:
             if run.steps[-1][0].endswith(("-shop", "-release", "publish", "-import")):
                 kill(run)
 
-        return new.shop.start("import", *arguments, "--yes", platform=new.platform, on_step=on_step)
+        return new.start("import", *arguments, "--yes", on_step=on_step)
 
     return {action for action, _ in kill_in_turn(start)}
 
 
 def expect_moved(old: OldSite, new: NewShop, orders: list[int], table: str) -> None:
     """Assert that the old shop is closed, and that the new one has its orders, stock, salts and uploads."""
-    with use_network(new.shop.layout.netns):
+    with use_network(new.layout.netns):
         assert not place_order(old.url)
     assert len(orders) > 3
     assert not set(orders) - {number for (number,) in new.query(f"SELECT id FROM {PREFIX}{table}")}
     assert new.query(STOCK.format("")) == old.database.query(STOCK.format("old."))
-    browser = Browser(new.shop)
+    browser = Browser(new)
     assert "Maison Ancienne" in browser.visit("GET", "/").text
     assert browser.visit("GET", PICTURE).content == picture(60, 40)
     assert browser.visit("GET", DOWNLOAD).status_code in (403, 404)
@@ -62,11 +62,11 @@ def expect_moved(old: OldSite, new: NewShop, orders: list[int], table: str) -> N
 def evaluate(new: NewShop, code: str, folder: Path) -> str:
     """Run code in the new shop's WordPress."""
     (folder / "code.php").write_text(f"<?php require '/srv/shop/current/wp-load.php'; {code}")
-    return new.shop.ssh(new.shop.tier("web")[0], "sudo", "-u", "shop", "php", given=folder / "code.php")
+    return new.ssh(new.tier("web")[0], "sudo", "-u", "shop", "php", given=folder / "code.php")
 
 
 def test_a_running_shop_moves_in_over_ssh_and_back_and_in_again(new: NewShop, tmp_path: Path) -> None:
-    layout, orders = new.shop.layout, list[int]()
+    layout, orders = new.layout, list[int]()
     new.install_empty_shop()
     with run_old_woocommerce(tmp_path, layout.netns, "mysql", has_hpos=True) as old:
         salt = run_php(old, SALT)
@@ -74,7 +74,7 @@ def test_a_running_shop_moves_in_over_ssh_and_back_and_in_again(new: NewShop, tm
         new.convert(tmp_path / "site", old.address)
         new.run("import", "cut-over", "--yes", exit_code=4)
         assert run_killed(new, "copy", old.address) >= {"close-shop", "sync-shop", "test-release"}
-        assert Browser(new.shop).visit("GET", "/").status_code == 503
+        assert Browser(new).visit("GET", "/").status_code == 503
         assert "is being imported" in new.run("wordpress-update", "--yes", exit_code=4).said
         assert not new.run("wordpress-update", "--scheduled", "--yes").steps
 
@@ -87,13 +87,13 @@ def test_a_running_shop_moves_in_over_ssh_and_back_and_in_again(new: NewShop, tm
 
         with buying(old, layout.netns, orders):
             assert run_killed(new, "rollback") >= {"close-shop", "thaw-shop"}
-            assert Browser(new.shop).visit("GET", "/").status_code == 503
+            assert Browser(new).visit("GET", "/").status_code == 503
             before = len(orders)
             print(new.run("import", "cut-over", "--yes").said)
         assert len(orders) > before
         expect_moved(old, new, orders, "wc_orders")
 
-        assert place_order(Browser(new.shop).computer, urlsplit(layout.shop).netloc) > max(orders)
+        assert place_order(Browser(new).computer, urlsplit(layout.shop).netloc) > max(orders)
         for command in (("rollback",), ("copy", old.address)):
             said = new.run("import", *command, "--yes", exit_code=4).said
             assert ("import-has-orders" in said, "To continue" in said) == (True, False)
@@ -101,7 +101,7 @@ def test_a_running_shop_moves_in_over_ssh_and_back_and_in_again(new: NewShop, tm
 
 
 def test_a_closed_shop_moves_in_from_files(new: NewShop, tmp_path: Path) -> None:
-    layout = new.shop.layout
+    layout = new.layout
     with run_old_woocommerce(tmp_path, layout.netns, "mariadb", has_hpos=False) as old:
         with use_network(layout.netns):
             orders = [place_order(old.url) for _ in range(4)]

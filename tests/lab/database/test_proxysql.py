@@ -58,7 +58,7 @@ def test_status_and_doctor_warn_only_about_a_vulnerable_version(shop: DatabaseSh
     vm = shop.tier("proxy")[0]
     print(version := shop.ssh(vm, "proxysql --version 2>&1"))
     for command in ("status", "doctor"):
-        run = shop.do(command)
+        run = shop.run(command)
         assert ("lacks the fix" in " ".join(run.said.split())) == bool(describe_vulnerabilities(vm.name, version)), run
 
 
@@ -80,7 +80,7 @@ def test_no_order_is_lost_when_a_vm_loses_power(shop: DatabaseShop, find_victim:
 def test_the_proxy_with_the_vip_is_replaced_under_orders(shop: DatabaseShop) -> None:
     old, writer = find_vip_holder(shop), find_writer(shop.layout)
     with writing(shop.layout) as orders:
-        shop.do("provision", "--replace", old.name, "--yes")
+        shop.run("provision", "--replace", old.name, "--yes")
     print(f"{old.name} replaced: {orders.longest_gap_s:.2f} s without an order; refused: {Counter(orders.refused)}")
     assert old.name not in {vm.name for vm in shop.tier("proxy")}
     assert find_writer(shop.layout) == writer
@@ -113,9 +113,9 @@ def test_all_database_passwords_are_rotated_under_orders(installed: DatabaseShop
     with shopping(shop):
         for path in (*shop.layout.database_passwords, shop.layout.directory / proxysql.PASSWORD_FILE):
             path.write_text(f"{secrets.token_urlsafe(24)}\n")
-        run = shop.do("provision", "--yes")
+        run = shop.run("provision", "--yes")
     assert "revoke-password" in [action for action, _ in run.steps], run
-    assert "Nothing to do" in shop.do("provision", "--yes").said
+    assert "Nothing to do" in shop.run("provision", "--yes").said
     shop.health()
 
 

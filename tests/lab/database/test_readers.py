@@ -54,7 +54,7 @@ def await_readers(shop: DatabaseShop, *numbers: int) -> None:
 
 
 def fetch_reads(shop: DatabaseShop) -> dict[str, Any]:
-    reads: dict[str, Any] = json.loads(shop.do("status", "--json").output)["database_reads"]
+    reads: dict[str, Any] = json.loads(shop.run("status", "--json").output)["database_reads"]
     return reads
 
 
@@ -62,14 +62,14 @@ def test_new_nodes_take_reads_and_drained_nodes_take_none(shop: DatabaseShop) ->
     once_drained = kill_when(lambda run: run.steps[-1][0] == "await-drain")
     with shopping(shop):
         await_readers(shop, 2, 3)
-        up = shop.do("scale", "--tier", "db=5", "--event", "test", "--until", later(4), "--yes")
+        up = shop.run("scale", "--tier", "db=5", "--event", "test", "--until", later(4), "--yes")
         assert "Reads spread over 5 database nodes instead of 3" in " ".join(up.said.split())
         await_readers(shop, 2, 3, 4, 5)
         assert [node["problem"] for node in fetch_reads(shop).values()] == [None] * 5
         down = shop.start("scale", "--end", "test", "--yes", on_step=once_drained).wait()
         (drained,) = [vm for vm in shop.tier("db") if ("drain", vm.name) in down.steps]
         eventually(lambda: count_selects(shop, [drained])[drained.name] < PAGES, "a drained node takes reads", 60)
-        shop.do("scale", "--end", "test", "--yes")
+        shop.run("scale", "--end", "test", "--yes")
         await_readers(shop, 2, 3)
 
 
@@ -78,7 +78,7 @@ def test_no_page_fails_while_a_reader_is_backed_up_frozen_or_killed(shop: Databa
     signal = "sudo systemctl kill --kill-whom=main mariadb --signal"
     with shopping(shop):
         shop.forget_backups()
-        shop.do("backup", "--yes")
+        shop.run("backup", "--yes")
         await_readers(shop, 2, 3)
         shop.ssh(victim, f"{signal} STOP")
         try:
@@ -101,7 +101,7 @@ def test_the_shop_uses_tls_and_survives_a_password_rotation(shop: DatabaseShop) 
         with shopping(shop):
             for path in shop.layout.database_passwords:
                 path.write_text(f"{secrets.token_urlsafe(24)}\n")
-            shop.do("provision", "--yes")
+            shop.run("provision", "--yes")
             await_readers(shop, 2, 3)
         assert {told_of(shop, vm)["database"] for vm in shop.tier("web")} == {"answers"}
     finally:
@@ -115,5 +115,5 @@ def test_without_splitting_the_writer_serves_all_reads(shop: DatabaseShop) -> No
             shop.run("provision", "--yes", platform=off)
             assert find_readers(shop) == {"shop-db-1"}
         finally:
-            shop.do("provision", "--yes")
+            shop.run("provision", "--yes")
         await_readers(shop, 2, 3)

@@ -42,7 +42,7 @@ def busy(shop: DatabaseShop) -> Iterator[None]:
 
 def behind(shop: DatabaseShop) -> set[str]:
     """Return the tiers in which `status` reports a VM with an old password or key."""
-    machines = json.loads(shop.do("status", "--json").output)["machines"]
+    machines = json.loads(shop.run("status", "--json").output)["machines"]
     return {machine["tier"] for machine in machines if OLD in machine["health"]}
 
 
@@ -67,11 +67,11 @@ def test_all_secrets_are_rotated_at_once_with_zero_downtime(full_shop: DatabaseS
             assert behind(shop) == {"balancer", "db", "proxy", "store", "web"}
             killed = shop.start("provision", "--yes", on_step=kill_when(half_way)).wait()
             assert killed.code != 0, killed
-            run = shop.do("provision", "--yes")
+            run = shop.run("provision", "--yes")
             assert "revoke-password" in [step[0] for step in run.steps], run.said
         assert "logged in to" in " ".join(shop.start("doctor").wait().said.split())
         assert behind(shop) == set()
-        assert "Nothing to do" in shop.do("provision", "--yes").said
+        assert "Nothing to do" in shop.run("provision", "--yes").said
     assert started(shop) == before, "a database or the store was restarted"
     shop.health()
 
@@ -82,8 +82,8 @@ def another_ssh_key(shop: DatabaseShop) -> Iterator[None]:
     key, platform = shop.layout.ssh_key, shop.layout.platform
     old, text = key.rename(key.with_name("old_key")), platform.read_text()
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
-    assert "ssh.old_key_file" in shop.do("provision", "--yes", exit_code=4).said
-    assert "rejected this SSH key" in " ".join(shop.do("doctor", exit_code=4).said.split())
+    assert "ssh.old_key_file" in shop.run("provision", "--yes", exit_code=4).said
+    assert "rejected this SSH key" in " ".join(shop.run("doctor", exit_code=4).said.split())
     change_platform(shop.layout, {"ssh.old_key_file": str(old)})
     yield
     platform.write_text(text)
@@ -97,7 +97,7 @@ def test_the_cluster_recovers_from_a_power_failure_during_a_password_rotation(fu
     shop.start("provision", "--yes", on_step=kill_when(half_way)).wait()
     cut_the_power(shop)
     with busy(shop):
-        shop.do("provision", "--yes")
+        shop.run("provision", "--yes")
     assert behind(shop) == set()
 
 
@@ -114,7 +114,7 @@ def cut_the_power(shop: DatabaseShop) -> None:
         assert {refusal["reference"] for refusal in found["refusals"]} == {"recovery-not-confirmed"}
         return str(found["plan"]["changes"][0]["machine"])
 
-    shop.do("galera-recover", "--bootstrap", eventually(newest, "the databases cannot be read", 120), "--yes")
+    shop.run("galera-recover", "--bootstrap", eventually(newest, "the databases cannot be read", 120), "--yes")
     eventually(lambda: store_is_whole(shop), "the store does not come back by itself", 120)
 
 
@@ -124,7 +124,7 @@ def test_certificates_and_cas_are_renewed_before_they_expire(full_shop: Database
         give_short_certificate(shop, vm)
     assert min(certified_days(shop, "db")) < 31
     with busy(shop):
-        shop.do("certificate", "--scheduled", "--yes")
+        shop.run("certificate", "--scheduled", "--yes")
         assert min(certified_days(shop, "db", "store")) > 800
         authorities = {
             "database": (shop.layout.database_ca, shop.layout.database_ca_key),
@@ -133,7 +133,7 @@ def test_certificates_and_cas_are_renewed_before_they_expire(full_shop: Database
         for name, (authority, key) in authorities.items():
             command = [*AUTHORITY.split(), "-subj", f"/CN={name}", "-keyout", key, "-out", authority]
             subprocess.run(command, check=True, capture_output=True)
-        shop.do("provision", "--yes")
+        shop.run("provision", "--yes")
     places = {"db": "/etc/mysql/thems/ca.pem", "store": "/etc/thems-store/ca.pem"}
     for (tier, place), (authority, _) in zip(places.items(), authorities.values(), strict=True):
         assert {shop.ssh(vm, "sudo", "cat", place) for vm in shop.tier(tier)} == {authority.read_text()}
@@ -141,7 +141,7 @@ def test_certificates_and_cas_are_renewed_before_they_expire(full_shop: Database
     assert trusted == {shop.layout.database_ca.read_text()}
     assert started(shop) == before, "a database or the store was restarted"
     cut_the_power(shop)
-    assert "Nothing to do" in shop.do("provision", "--yes").said
+    assert "Nothing to do" in shop.run("provision", "--yes").said
     shop.health()
 
 
@@ -163,6 +163,6 @@ def give_short_certificate(shop: DatabaseShop, vm: Vm) -> None:
 
 def certified_days(shop: DatabaseShop, *tiers: str) -> list[float]:
     """Return the remaining certificate validity in days of each VM in these tiers, according to `status`."""
-    machines = json.loads(shop.do("status", "--json").output)["machines"]
+    machines = json.loads(shop.run("status", "--json").output)["machines"]
     ends = [datetime.fromisoformat(machine["certified_until"]) for machine in machines if machine["tier"] in tiers]
     return [(end - datetime.now(UTC)).total_seconds() / 86400 for end in ends]

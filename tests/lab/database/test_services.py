@@ -68,14 +68,14 @@ def test_a_service_that_stays_stopped_is_started_by_the_next_provision(shop: Dat
 
     shop.ssh(vm, "sudo systemctl stop thems.target; sudo systemctl stop 'php*-fpm.service'")
     eventually(lambda: state() == "down", "the health check does not fail", BACK_S)
-    run = shop.do("provision", "--yes")
+    run = shop.run("provision", "--yes")
     assert ("converge", vm.name) in run.steps, run
     eventually(lambda: state() == "up", "it does not serve", BACK_S)
 
 
 def test_standbys_that_cannot_take_the_vip_are_reported_and_repaired(shop: DatabaseShop) -> None:
     def read_health() -> dict[str, str]:
-        return {vm["name"]: vm["health"] for vm in json.loads(shop.do("status", "--json").output)["machines"]}
+        return {vm["name"]: vm["health"] for vm in json.loads(shop.run("status", "--json").output)["machines"]}
 
     balancer, proxy = (
         next(vm for vm in shop.tier(tier) if not shop.table(vm)["holds"]) for tier in ("balancer", "proxy")
@@ -88,14 +88,14 @@ def test_standbys_that_cannot_take_the_vip_are_reported_and_repaired(shop: Datab
         proxy.name: "cannot take the VIP: keepalived is in the FAULT state",
     }
     eventually(lambda: expected.items() <= read_health().items(), "status does not report them", BACK_S)
-    run = shop.do("provision", "--yes")
+    run = shop.run("provision", "--yes")
     assert {name for action, name in run.steps if action == "converge"} == expected.keys(), run
     assert set(read_health().values()) == {"ok"}
 
 
 def test_a_standby_that_loses_the_election_makes_the_winner_announce_the_vip(shop: DatabaseShop) -> None:
     """The race is too rare to test here: findings/keepalived-tie-leaves-stale-arp.sh. This reads keepalived's state."""
-    shop.do("status")  # makes keepalived write it
+    shop.run("status")  # makes keepalived write it
     for vm in (*shop.tier("balancer"), *shop.tier("proxy")):
         instance = shop.ssh(vm, "sudo cat /tmp/keepalived.data").partition("VRRP Instance =")[2]
         assert "Send advert after receive higher priority advert = true" in instance

@@ -27,20 +27,20 @@ def test_updates_an_event_and_a_rollback_succeed_while_customers_order(shop: Dat
     for older, newer in pairwise(RELEASES):
         site.write_text(site.read_text().replace(older, newer))
         with shopping(shop):
-            shop.do("wordpress-update", "--yes")
+            shop.run("wordpress-update", "--yes")
         expect_tables_as_new_ones(shop, Path(newer))
 
     (before,) = releases(shop)
     edit(shop, "1.1.0")
     with shopping(shop):
-        shop.do("wordpress-update", "--yes")
+        shop.run("wordpress-update", "--yes")
         (new,) = releases(shop)
         assert new != before
-        shop.do("scale", "--tier", "web=3", "--event", "test", "--until", later(4), "--yes")
+        shop.run("scale", "--tier", "web=3", "--event", "test", "--until", later(4), "--yes")
         assert releases(shop) == {new}, "the VM added for the event has another release"
-        shop.do("wordpress-rollback", "--yes")
+        shop.run("wordpress-rollback", "--yes")
         assert releases(shop) == {before}
-        shop.do("scale", "--end", "test", "--yes")
+        shop.run("scale", "--end", "test", "--yes")
 
 
 def expect_tables_as_new_ones(shop: DatabaseShop, folder: Path) -> None:

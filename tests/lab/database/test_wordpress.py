@@ -57,7 +57,7 @@ def test_wp_cron_runs_on_exactly_one_web_server(shop: DatabaseShop) -> None:
 def test_a_file_that_was_changed_by_hand_is_reported(shop: DatabaseShop) -> None:
     vm = shop.tier("web")[0]
     shop.ssh(vm, "echo '<?php evil();' | sudo tee /srv/shop/current/wp-content/cache.php")
-    run = shop.do("wordpress-update", "--yes", exit_code=5)
+    run = shop.run("wordpress-update", "--yes", exit_code=5)
     assert f"{vm.name}: modified by hand: wp-content/cache.php" in run.said
     shop.ssh(vm, "sudo rm /srv/shop/current/wp-content/cache.php")
 
@@ -69,22 +69,22 @@ def test_an_update_is_tested_on_staging_and_rolled_back_while_customers_order(sh
     machines = {vm.name for vm in shop.vms()}
     with shopping(shop):
         edit(shop, "1.1.0", "add_action('wp_head', 'missing_function');")
-        broken = shop.do("wordpress-update", "--yes", exit_code=6)
+        broken = shop.run("wordpress-update", "--yes", exit_code=6)
         assert "page / is truncated: TypeError: call_user_func_array()" in broken.said
         assert releases(shop) == {before}
         edit(shop, "1.2.0", "add_action('wp_head', fn() => print('<style>h2 { color: red }</style>'));")
-        plan = shop.do("wordpress-update", "--dry-run")
+        plan = shop.run("wordpress-update", "--dry-run")
         assert "thems-shop 1.0.0 → 1.2.0" in plan.said
-        run = shop.do("wordpress-update", "--yes")
+        run = shop.run("wordpress-update", "--yes")
         (new,) = releases(shop)
         assert new != before
-        assert "hooks" not in shop.do("wordpress-rollback", "--yes").said
+        assert "hooks" not in shop.run("wordpress-rollback", "--yes").said
         assert releases(shop) == {before}
     assert {vm.name for vm in shop.vms()} == machines, "the temporary VMs were not removed"
     front, order = next(step["screenshots"] for step in run.report["steps"] if step["action"] == "test-release")
     assert 0 < front["differs_ratio"] < 0.1, "its heading is red now"
     assert order["page"] == "an order"
-    refused = shop.do("wordpress-update", "--yes", exit_code=4)
+    refused = shop.run("wordpress-update", "--yes", exit_code=4)
     assert "it was rolled back, and plugins/thems-shop would be deployed again" in " ".join(refused.said.split())
 
 
@@ -94,6 +94,6 @@ def test_without_object_storage_an_upload_outlives_all_web_servers(shop: Databas
     editor.log_in(shop)
     path = urlsplit(upload(editor, "coat.png", picture(600, 400)).json()["source_url"]).path
     for vm in shop.tier("web"):
-        shop.do("provision", "--replace", vm.name, "--yes")
+        shop.run("provision", "--replace", vm.name, "--yes")
     asked = f"curl -s -o /dev/null -w '%{{http_code}}' http://127.0.0.1{path}"
     assert {shop.ssh(vm, asked) for vm in shop.tier("web")} == {"200"}

@@ -88,7 +88,7 @@ def test_a_release_that_fails_only_in_production_is_rolled_back_automatically(sh
     assert set(answers) == {200, 500}, "the release never went live"
     assert releases(shop) == before
     assert Browser(shop).visit("GET", "/?hat=1").status_code == 200
-    refused = shop.do("wordpress-update", "--yes", exit_code=4)
+    refused = shop.run("wordpress-update", "--yes", exit_code=4)
     assert "plugins/thems-shop would be deployed again" in " ".join(refused.said.split())
 
 

@@ -46,15 +46,15 @@ def test_the_version_that_breaks_the_shop_is_blocked_and_the_other_is_deployed(
     site["plugins"]["thems-payu"] = {"folder": "plugins/thems-payu"}
     path.write_text(yaml.safe_dump(site))
     with shopping(shop):
-        shop.do("wordpress-update", "--yes")
+        shop.run("wordpress-update", "--yes")
         before = releases(shop)
         publish(tmp_path, "hats", "2.0", "<script>missingFunction()</script>")
         publish(tmp_path, "bags", "2.0")
-        run = shop.do("wordpress-update", "--yes", exit_code=6)
+        run = shop.run("wordpress-update", "--yes", exit_code=6)
         assert "missingFunction is not defined" in run.said
         assert "The cause is hats 2.0, which is now blocked" in run.said
         assert releases(shop) == before
-        run = shop.do("wordpress-update", "--yes")
+        run = shop.run("wordpress-update", "--yes")
     tried = [page["page"] for step in run.report["steps"] for page in step["screenshots"]]
     assert tried[-1] == PAYMENT, "the staging test paid no order"
     assert not run.report["warnings"]
