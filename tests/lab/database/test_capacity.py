@@ -11,7 +11,7 @@ import pytest
 from tests.lab.crowd import crowding, list_backends
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.shop import later
-from tests.lab.wordpress_shop import edit
+from tests.lab.wordpress_shop import Browser, edit
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1800)]
 
@@ -31,7 +31,8 @@ def test_a_load_test_with_the_documented_scenario_sizes_an_event(installed: Data
         subprocess.run(["git", *command], cwd=platform.parent, check=True)
     assert "load-test-missing" in shop.run("scale", "--shoppers", "9", *event, exit_code=4).said
     shop.run("backup", "--yes")
-    limits = ("--max-p95", "1", "--stage-seconds", "10")
+    page_s = max(Browser(shop).visit("GET", "/").elapsed.total_seconds() for _ in range(10))
+    limits = ("--max-p95", f"{max(1, 5 * page_s):.1f}", "--stage-seconds", "10")  # one shopper passes on any host
     run = shop.run("load-test", "--scenario", str(scenario), *limits, "--yes", platform=platform)
     shutil.rmtree(platform.with_name(".git"))
     each = run.report["load_test"]["tiers"]["web"]["shoppers"]
