@@ -78,6 +78,21 @@ def test_abandoned_sessions_do_not_count(wires: Wires) -> None:
     assert fetch_member(wires, Galera(idle_s=70)).connections == 1, "one is in the middle of a statement"
 
 
+@pytest.mark.parametrize(("at_first", "later"), [(0, 8), (8, 0)], ids=["slow statements", "quick statements"])
+@pytest.mark.load_sensitive(reason="needs five polls within four seconds")
+def test_one_moment_does_not_decide_how_many_statements_run(wires: Wires, at_first: int, later: int) -> None:
+    """PHP workers that wake up together all leave their slow statements, or all send a quick one."""
+    member, counts = Galera(), iter([at_first])
+
+    def answer(statement: str) -> Any:
+        if "PROCESSLIST" in statement:
+            member.sessions = [(number, "shop", "Query", "", "SELECT 1") for number in range(next(counts, later))]
+        return member.answer(statement)
+
+    hosts = {"shop-db-1": wires.serve(answer, PASSWORDS).address}
+    assert databases(wires).count_running_queries(hosts) == {"shop-db-1": later}
+
+
 @pytest.mark.load_sensitive(reason="compares rates over a 2 s window, which a late sample distorts")
 def test_rates_are_measured_over_the_sample_window(wires: Wires) -> None:
     member = Galera(stopped_ratio=0.25, queue=40, bytes_s=5e6)

@@ -35,7 +35,7 @@ from thems_jobs.core.schema.database import DatabaseCluster
 from thems_jobs.errors import Unreachable
 
 LIMIT_S = 10.0  # for all queries to one server, excluding the sampling window
-BUSY_LIMIT_S = 3.0  # the autoscaler does not wait longer for a member
+QUERIES_S, BUSY_LIMIT_S = 4.0, 3.0  # the autoscaler watches a member for this long, and waits that much longer for it
 WINDOWS_KEPT = 5  # maximum age of a baseline, in windows; older samples are not representative
 POLLS = 8  # receive queue readings per window ...
 SHORT_WINDOW_RATIO = 1 / 16  # ... or within this fraction of it, if an earlier sample is the baseline
@@ -155,17 +155,22 @@ class Databases:
         return query_all(hosts, fetch)
 
     def count_running_queries(self, hosts: Mapping[str, str]) -> dict[str, int | None]:
-        """Return how many of the shop's statements each member is executing; None for one that does not respond."""
+        """Return how many of the shop's statements each member is executing; None for one that does not respond.
+
+        It is the upper quartile of QUERIES_S seconds. Slow statements that end together leave none for a moment.
+        """
 
         def count(name: str, address: str) -> int | None:
+            counts, ends_at, user = list[int](), time.monotonic() + QUERIES_S, self._settings.application.user
             try:
-                with self._opened(name, address, BUSY_LIMIT_S) as session:
-                    rows = session.query(SESSIONS)
+                with self._opened(name, address, QUERIES_S + BUSY_LIMIT_S) as session:
+                    while not counts or time.monotonic() < ends_at:
+                        rows = session.query(SESSIONS)
+                        counts.append(sum(row["USER"] == user and row["COMMAND"] != "Sleep" for row in rows))
+                        time.sleep(QUERIES_S / POLLS)
             except Unreachable:
                 return None
-            return sum(
-                1 for row in rows if row["USER"] == self._settings.application.user and row["COMMAND"] != "Sleep"
-            )
+            return sorted(counts)[3 * len(counts) // 4]
 
         return query_all(hosts, count)
 
