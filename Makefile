@@ -19,16 +19,18 @@ demo: ## build a shop in the lab and scale it for an event (without root, the VM
 	@resources/demo.sh
 
 # Lab tests mostly wait, so they run in parallel with the other parts. All parts run, even if one fails.
+# They take longest, and start first only with --old-file: make would fill both jobs while it installs again.
 PARTS := test-lab check docs test-fast test-integration test-python313 test-payu test-groovy test-simulation test-jenkins
 test: needs-test venv-dev ## the tests of every commit, as in CI (root for the lab part)
-	@$(MAKE) --no-print-directory --jobs 2 --keep-going --output-sync=target $(PARTS) \
+	@$(MAKE) --no-print-directory --jobs 2 --keep-going --output-sync=target \
+		--old-file=venv-dev --old-file=packages-dev $(PARTS) \
 		|| { echo "make test: some parts failed. Search the output for Error."; exit 1; }
 	@echo "make test: all parts passed."
 
 needs-test:
 	@echo "This installs Debian packages (root; no service is started) and a virtual environment in .venv, then runs"
 	@echo "lint and types, unit tests, integration tests, the Jenkins steps, the simulation, and tests"
-	@echo "in a temporary lab (root, 2 cores, 8 GiB of memory, 6 GiB of disk): about 35 minutes."
+	@echo "in a temporary lab (root, 2 cores, 8 GiB of memory, 6 GiB of disk): about 45 minutes."
 	@echo "Two parts run at a time; each prints its output when it ends."
 	@why=$$(sh resources/bootstrap/machines.sh) || echo "$$why The other parts run with the installed packages."
 
