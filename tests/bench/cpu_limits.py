@@ -4,7 +4,7 @@ import os
 import re
 import threading
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -14,8 +14,7 @@ import pytest
 from tests.lab.shop import Shop
 
 CGROUPS = Path("/sys/fs/cgroup")
-MIN_QUOTA_US = 1000  # the kernel's minimum, which gives the shortest period
-PHP_PERIOD_US = 20_000
+PERIOD_US = 20_000  # the kernel's smallest quota, 1 ms, is then 0.05 cores
 PREFIX = "thems-bench-"
 
 
@@ -28,12 +27,11 @@ def find_cpu_controller() -> Path | None:
 
 
 @contextmanager
-def limit_cpu(pids: list[int], cores: float) -> Iterator[None]:
-    """Limit each of these processes to a fraction of a core. Then move them back, and remove the cgroups."""
+def limit_cpu(limits: Mapping[int, float]) -> Iterator[None]:
+    """Limit processes to fractions of a core, by PID. Then move them back, and remove the cgroups."""
     with ExitStack() as stack:
-        for pid in pids:
-            origin = _find_group(pid)
-            _move(pid, stack.enter_context(_create_group(str(pid), cores, round(MIN_QUOTA_US / cores), origin)))
+        for pid, cores in limits.items():
+            _move(pid, stack.enter_context(_create_group(str(pid), cores, _find_group(pid))))
         yield
 
 
@@ -53,7 +51,7 @@ def cap_php(shop: Shop, cores: float, list_vmids: Callable[[], Collection[int]])
         text = Path(f"/proc/{pid}/cgroup").read_text()
         if PREFIX not in text and (found := member.search(text)) and int(found[1]) in vmids:
             if found[1] not in groups:
-                group = _create_group(f"{os.getpid()}-{found[1]}", cores, PHP_PERIOD_US, _find_group(pid))
+                group = _create_group(f"{os.getpid()}-{found[1]}", cores, _find_group(pid))
                 groups[found[1]] = stack.enter_context(group)
             _move(pid, groups[found[1]])
 
@@ -81,14 +79,14 @@ def _find_group(pid: int) -> Path:
 
 
 @contextmanager
-def _create_group(name: str, cores: float, period_us: int, origin: Path) -> Iterator[Path]:
+def _create_group(name: str, cores: float, origin: Path) -> Iterator[Path]:
     """Yield a cgroup that gets `cores` even on a busy host, and no more. Then move its processes to `origin`."""
-    root, quota_us = find_cpu_controller() or CGROUPS, round(cores * period_us)
-    v1 = {"cpu.cfs_period_us": period_us, "cpu.cfs_quota_us": quota_us, "cpu.shares": 262144}
+    root, quota_us = find_cpu_controller() or CGROUPS, round(cores * PERIOD_US)
+    v1 = {"cpu.cfs_period_us": PERIOD_US, "cpu.cfs_quota_us": quota_us, "cpu.shares": 262144}
     (group := root / f"{PREFIX}{name}").mkdir()
     try:
         for key, value in (
-            {"cpu.max": f"{quota_us} {period_us}", "cpu.weight": 10000} if root == CGROUPS else v1
+            {"cpu.max": f"{quota_us} {PERIOD_US}", "cpu.weight": 10000} if root == CGROUPS else v1
         ).items():
             (group / key).write_text(str(value))
         yield group
@@ -107,6 +105,13 @@ def _move(pid: int, group: Path) -> None:
 def read_cpu_s(pid: int) -> float:
     """Return the CPU seconds of a process so far, with its ended threads and without its children."""
     return time.clock_gettime(~pid << 3 | 2)  # the clock ID that clock_getcpuclockid(3) returns on Linux
+
+
+def measure_cores(pids: Collection[int], seconds: float) -> dict[int, float]:
+    """Return the fraction of a core that each process uses in the next `seconds`, by PID."""
+    began, before = time.monotonic(), {pid: read_cpu_s(pid) for pid in pids}
+    time.sleep(seconds)
+    return {pid: (read_cpu_s(pid) - before[pid]) / (time.monotonic() - began) for pid in pids}
 
 
 def read_children_cpu_s(pid: int) -> dict[int, float]:

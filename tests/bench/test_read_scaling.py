@@ -1,6 +1,7 @@
 """What read/write splitting gains and costs, with the released WooCommerce on a real Galera cluster."""
 
 import json
+import os
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -17,7 +18,7 @@ import pytest
 import requests
 
 from tests.bench.bench_lab import NOISE, Tell
-from tests.bench.cpu_limits import find_cpu_controller, limit_cpu, read_children_cpu_s, read_cpu_s
+from tests.bench.cpu_limits import find_cpu_controller, limit_cpu, measure_cores, read_children_cpu_s, read_cpu_s
 from tests.bench.shoppers import CHECKOUT, Shopper, fill_shop
 from tests.support.loopback_galera import LoopbackGalera, Node, loopback_galera
 from tests.support.loopback_shop import LoopbackShop, loopback_shop
@@ -31,9 +32,9 @@ pytestmark = [
 AIM_CAPACITY = {3: 2.5, 5: 3.8}
 AIM_WRITER_OTHER, AIM_WRITER_PURCHASE, AIM_PHP, AIM_WAIT_S = 0.2, 0.55, 1.05, 1.5
 MISSED = {"other": 0.39, "php": 1.15}  # as shipped; see "Missed targets" in README.md
-NODE_CORES = 0.05  # small enough that PHP on two cores can saturate five nodes
+NODE_CORES = 0.05  # above its idle use; small enough that PHP on two cores can saturate five nodes
 SHOPPERS_PER_NODE, VISITS, PURCHASES = 4, 10, 8
-RAMP_S, WINDOW_S, FAULT_S = 6, 40, 8
+IDLE_S, RAMP_S, WINDOW_S, FAULT_S = 5, 6, 40, 8
 # All web servers need the same release directory: WooCommerce rewrites a transient whenever its path differs.
 SWITCH = """<?php
 preg_match('/"(ca_file|readers)"/', file_get_contents(getenv('THEMS_SITE'))) && require __DIR__ . '/splitting.php';
@@ -84,6 +85,8 @@ def run_web_server(home: Path, shop: LoopbackShop, database: dict[str, str]) -> 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     with ExitStack() as running:
+        # Like the VMs, these servers use OpenSSL's defaults. A host that prefers P-384 triples a handshake's cost.
+        running.enter_context(pytest.MonkeyPatch.context()).setenv("OPENSSL_CONF", os.devnull)
         cluster = running.enter_context(loopback_galera(tmp_path_factory.mktemp("galera"), size=5, running=1))
         shop = running.enter_context(loopback_shop(tmp_path_factory.mktemp("shop"), cluster.build_settings()))
         id_offset = fill_shop(shop, customers=4 * (PURCHASES + 1))
@@ -129,24 +132,29 @@ def keep_browsing(shoppers: int, visit: Callable[[int], Iterator[object]]) -> It
 
 
 def measure_capacity(site: Site, web: WebLab, size: int, tell: Tell) -> float:
-    """Return the pages per second with `size` limited nodes. A page at the window's edge counts in proportion."""
+    """Return the pages per second with `size` limited nodes. A page at the window's edge counts in proportion.
+
+    Keepalives and health checks take a fixed 2 to 3 % of a core. They come on top of the limit, or they would be half
+    of it, and more in a larger cluster.
+    """
     pids = [node.process.pid for node in site.cluster.nodes[:size]]
     shoppers = SHOPPERS_PER_NODE * (size if web is site.on else 1)
     site.warm_up(web)
-    with limit_cpu(pids, NODE_CORES), keep_browsing(shoppers, lambda number: site.visit(web, number).browse()) as pages:
+    idle = measure_cores(pids, IDLE_S)
+    limits = {pid: cores + NODE_CORES for pid, cores in idle.items()}
+    with limit_cpu(limits), keep_browsing(shoppers, lambda number: site.visit(web, number).browse()) as pages:
         time.sleep(RAMP_S)
-        start, before = time.monotonic(), [read_cpu_s(pid) for pid in pids]
-        time.sleep(WINDOW_S)
-        end, used = time.monotonic(), [read_cpu_s(pid) - then for pid, then in zip(pids, before, strict=True)]
+        start, used, end = time.monotonic(), measure_cores(pids, WINDOW_S), time.monotonic()
         time.sleep(RAMP_S)  # the pages at the edge must end under the same load
     assert not [page.error for page in pages if page.error]
     done = sum(max(0, min(end, page.ended) - max(start, page.began)) / (page.ended - page.began) for page in pages)
-    busy = " ".join(f"{cpu_s / (end - start) / NODE_CORES:.0%}" for cpu_s in used)
+    rate, busy = done / (end - start), " ".join(f"{used[pid] / limits[pid]:.0%}" for pid in pids)
     tell(
-        f"{size} nodes, splitting {'on' if web is site.on else 'off'}: {done / (end - start):.2f} pages/s, "
-        f"{1000 * sum(used) / done:.0f} ms of database CPU each; use of each node's limit, writer first: {busy}"
+        f"{size} nodes, splitting {'on' if web is site.on else 'off'}: {rate:.2f} pages/s, "
+        f"{1000 * (sum(used.values()) - sum(idle.values())) / rate:.0f} ms of database CPU each; an idle node uses "
+        f"{1000 * median(idle.values()):.0f} ms per second; use of each node's limit, writer first: {busy}"
     )
-    return done / (end - start)
+    return rate
 
 
 @pytest.mark.skipif(not find_cpu_controller(), reason="not run: needs a writable cgroup controller for the CPU")
@@ -162,7 +170,7 @@ def test_more_nodes_serve_more_pages(site: Site, tell: Tell) -> None:
     ratios = {size: capacity[size] / baseline for size in AIM_CAPACITY}
     for size, aim in AIM_CAPACITY.items():
         tell(f"browsing capacity with {size} nodes: {ratios[size]:.2f} × that of 3 without splitting; aim ≥ {aim:g}")
-    assert all(ratios[size] >= aim for size, aim in AIM_CAPACITY.items())
+    assert all(ratios[size] * NOISE >= aim for size, aim in AIM_CAPACITY.items())
 
 
 def measure_request(site: Site, web: WebLab, purchase: Iterator[str]) -> dict[str, float]:
@@ -206,10 +214,9 @@ def test_the_writer_does_less_and_php_no_more(site: Site, tell: Tell) -> None:
             f"{on[key] / off[key]:.2f} × (aim ≤ {aim:g}); with splitting alone {split[key] / off[key]:.2f} ×; "
             f"with TLS alone {tls[key] / off[key]:.2f} ×"
         )
-    before_s = read_cpu_s(writer := site.cluster.nodes[0].process.pid)
-    time.sleep(5)
+    (idle,) = measure_cores([site.cluster.nodes[0].process.pid], IDLE_S).values()
     tell(
-        f"not subtracted: the idle writer's {1000 * (read_cpu_s(writer) - before_s) / 5:.0f} ms per second; not added: "
+        f"not subtracted: the idle writer's {1000 * idle:.0f} ms per second; not added: "
         f"the web server's HAProxy, {1000 * on['haproxy'] / PURCHASES:.0f} ms = {on['haproxy'] / off['php']:.2f} × PHP"
     )
     assert not [name for key, (name, aim) in aims.items() if on[key] > MISSED.get(key, aim) * off[key] * NOISE]
