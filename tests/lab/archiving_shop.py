@@ -1,7 +1,9 @@
 """A lab platform whose backups and binlogs go to its own MinIO cluster."""
 
 import json
+import re
 import time
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
@@ -9,9 +11,13 @@ from pathlib import Path
 from typing import Any
 
 from tests.lab.database_shop import DatabaseShop
+from tests.lab.orders import Orders
 from tests.lab.shop import Vm
 from tests.lab.stages import restore
 from tests.support.waiting import eventually
+
+ROW = re.compile(r"\(\d+,([\d.]+),(\d+),(\d+)\)")
+Rows = set[tuple[int, int]]  # session and number
 
 
 class ArchivingShop(DatabaseShop):
@@ -52,6 +58,23 @@ def pass_a_second() -> int:
     moment = int(time.time()) + 1
     eventually(lambda: time.time() > moment + 1, "time stands still", 5)
     return moment
+
+
+def expect_orders_of(moment: int, orders: Orders, found: Rows) -> None:
+    """Assert that `found` has all orders that were acknowledged before a Unix time, and at most those in flight."""
+    until = moment - (time.time() - time.monotonic())
+    wanted = {(session, number) for at, session, number in orders.acknowledged if at < until - 0.02}
+    assert wanted
+    assert not wanted - found, f"{len(wanted - found)} of {len(wanted)} acknowledged orders are lost"
+    assert max(Counter(session for session, _ in found - wanted).values(), default=0) <= 2, sorted(found - wanted)
+
+
+def export_orders(shop: ArchivingShop, moment: int, orders: Orders, folder: Path) -> Rows:
+    """Return this run's orders at a Unix time, recovered on a temporary VM."""
+    file = folder / f"{moment}.sql"
+    shop.run("restore", "--to", format_moment(moment), "--export", str(file), "--table", "orders", "--yes")
+    rows = ROW.findall(file.read_text())
+    return {(int(session), int(number)) for run, session, number in rows if abs(float(run) - orders.run) < 1e-4}
 
 
 @contextmanager

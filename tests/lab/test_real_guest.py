@@ -19,6 +19,7 @@ from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3600)]
 
 BOOT_S, RUN_S = 600, 3000  # without KVM, a boot takes minutes
+DNS = "10.77.0.53"  # not that of the Proxmox nodes
 
 
 @pytest.fixture
@@ -29,6 +30,7 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
         document["tiers"]["balancer"] |= {"baseline": 1, "memory_mib": 1024}
         document["tiers"]["web"] |= {"minimum": 1, "baseline": 1}
         document["tiers"]["balancer"]["template"]["image"] = f"local:import/{NAME}.qcow2"
+        document["tiers"]["balancer"]["network"]["dns"] = [DNS]
         lab.layout.platform.write_text(yaml.safe_dump(document))
         yield Shop(lab.layout, lab.client, tmp_path)
 
@@ -61,6 +63,7 @@ def test_a_cloud_image_becomes_a_patched_load_balancer_that_survives_a_power_cut
         return shop.client.run_in_guest(path, ["sh", "-ec", script]).strip()
 
     assert ask(f"cat {HOST_KEY_PATH}") == host_key.strip()
+    assert DNS in ask("resolvectl dns").split()
     of_image, upgraded = ask("linux-version list | linux-version sort").split()
     assert ask("uname -r") == upgraded != of_image
     assert int(ask("findmnt --bytes --noheadings --output SIZE /")) > 3.5 * 2**30, "the image has 2 GiB, the tier 4"

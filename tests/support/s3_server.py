@@ -86,11 +86,13 @@ def install_minio() -> Path:
 
 
 @contextmanager
-def run_minio(folder: Path, authority: trustme.CA | None = None, region: str = "") -> Iterator[str]:
+def run_minio(
+    folder: Path, authority: trustme.CA | None = None, region: str = "", address: str = "127.0.0.1"
+) -> Iterator[str]:
     """Run MinIO and yield HOST:PORT. With `authority`, it speaks TLS as `localhost`; its CA is FOLDER/ca.pem."""
     program, port = install_minio(), free_port()
     (certificates := folder / "certs").mkdir(exist_ok=True)
-    endpoint = f"{'localhost' if authority else '127.0.0.1'}:{port}"
+    endpoint = f"{'localhost' if authority else address}:{port}"
     if authority:
         authority.cert_pem.write_to_path(folder / "ca.pem")
         issued = authority.issue_cert("localhost")
@@ -100,7 +102,7 @@ def run_minio(folder: Path, authority: trustme.CA | None = None, region: str = "
         "MINIO_ROOT_USER": "thems", "MINIO_ROOT_PASSWORD": KEY, "MINIO_BROWSER": "off", "MINIO_UPDATE": "off",
         "MINIO_SITE_REGION": region,
     }  # fmt: skip
-    command = [program, "server", "--address", f"127.0.0.1:{port}", "--certs-dir", certificates, folder / "drive"]
+    command = [program, "server", "--address", f"{address}:{port}", "--certs-dir", certificates, folder / "drive"]
     url = f"{'https' if authority else 'http'}://{endpoint}{MINIO_HEALTH_PATH}"
     with (
         (folder / "log").open("w") as log,

@@ -41,6 +41,14 @@ def test_a_load_test_with_the_documented_scenario_sizes_an_event(installed: Data
     assert f"One web server handles {each:,} shopper" in said
     assert "too-many-shoppers" in shop.run("scale", "--shoppers", "999999", *event, exit_code=4).said
 
+    calendar = shop.folder / "events.yaml"
+    calendar.write_text(f"- {{name: gala, start: {later(0.5)}, end: {later(2)}, shoppers: {2 * each}}}")
+    shop.run("scale", "--calendar", str(calendar), "--yes")
+    assert len(list_backends(shop)) > 2, "two web servers leave no headroom"
+    calendar.write_text("[]")
+    shop.run("scale", "--calendar", str(calendar), "--yes")
+    assert len(list_backends(shop)) == 2
+
 
 def test_no_web_server_is_added_while_the_workers_only_wait(installed: DatabaseShop) -> None:
     shop, platform = installed, installed.platform_with({"autoscaling": {}})

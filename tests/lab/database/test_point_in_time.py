@@ -4,14 +4,21 @@ import json
 import os
 import re
 import time
-from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
-from tests.lab.archiving_shop import ArchivingShop, format_moment, pass_a_second, with_archive
+from tests.lab.archiving_shop import (
+    ArchivingShop,
+    Rows,
+    expect_orders_of,
+    export_orders,
+    format_moment,
+    pass_a_second,
+    with_archive,
+)
 from tests.lab.orders import Orders, connect, find_writer, writing
 from tests.lab.shop import kill_in_turn
 from tests.support.waiting import eventually
@@ -19,31 +26,12 @@ from tests.support.waiting import eventually
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(2400)]
 
 OUTAGE_S = 600 if os.environ.get("THEMS_SWEEP") == "whole" else 30
-ROW = re.compile(r"\(\d+,([\d.]+),(\d+),(\d+)\)")
-Rows = set[tuple[int, int]]  # session and number
 
 
 @pytest.fixture(scope="module")
 def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ArchivingShop]:
     with with_archive(tmp_path_factory.mktemp("shop")) as archiving:
         yield archiving
-
-
-def expect_orders_of(moment: int, orders: Orders, found: Rows) -> None:
-    """Assert that `found` has all orders that were acknowledged before a Unix time, and at most those in flight."""
-    until = moment - (time.time() - time.monotonic())
-    wanted = {(session, number) for at, session, number in orders.acknowledged if at < until - 0.02}
-    assert wanted
-    assert not wanted - found, f"{len(wanted - found)} of {len(wanted)} acknowledged orders are lost"
-    assert max(Counter(session for session, _ in found - wanted).values(), default=0) <= 2, sorted(found - wanted)
-
-
-def export_orders(shop: ArchivingShop, moment: int, orders: Orders, folder: Path) -> Rows:
-    """Return this run's orders at a Unix time, recovered on a temporary VM."""
-    file = folder / f"{moment}.sql"
-    shop.run("restore", "--to", format_moment(moment), "--export", str(file), "--table", "orders", "--yes")
-    rows = ROW.findall(file.read_text())
-    return {(int(session), int(number)) for run, session, number in rows if abs(float(run) - orders.run) < 1e-4}
 
 
 def read_orders(shop: ArchivingShop, orders: Orders) -> Rows:

@@ -7,6 +7,7 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
+import yaml
 
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.orders import connect
@@ -32,15 +33,27 @@ def test_updates_an_event_and_a_rollback_succeed_while_customers_order(shop: Dat
 
     (before,) = releases(shop)
     edit(shop, "1.1.0")
+    select_block_theme(site)
     with shopping(shop):
-        shop.run("wordpress-update", "--yes")
+        run = shop.run("wordpress-update", "--accept-visual-changes", "--yes")
+        assert "test-release" in dict(run.steps)
+        assert "wp-site-blocks" in Browser(shop).visit("GET", "/").text
         (new,) = releases(shop)
         assert new != before
         shop.run("scale", "--tier", "web=3", "--event", "test", "--until", later(4), "--yes")
         assert releases(shop) == {new}, "the VM added for the event has another release"
         shop.run("wordpress-rollback", "--yes")
         assert releases(shop) == {before}
+        assert "theme-storefront" in Browser(shop).visit("GET", "/").text
         shop.run("scale", "--end", "test", "--yes")
+
+
+def select_block_theme(site: Path) -> None:
+    """Switch the site manifest to a block theme that comes with WordPress."""
+    folder = Path(RELEASES[-1], "wordpress/wp-content/themes/twentytwentyfour")
+    manifest = yaml.safe_load(site.read_text()) | {"theme": folder.name}
+    manifest["themes"][folder.name] = {"folder": str(folder)}
+    site.write_text(yaml.safe_dump(manifest, sort_keys=False))
 
 
 def expect_tables_as_new_ones(shop: DatabaseShop, folder: Path) -> None:

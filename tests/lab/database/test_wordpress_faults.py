@@ -67,6 +67,28 @@ def test_an_event_and_an_update_at_once_end_with_one_release(shop: DatabaseShop)
         assert releases(shop) != {new}
 
 
+def test_a_scheduled_staging_test_yields_to_an_event_and_leaves_no_vm(shop: DatabaseShop) -> None:
+    before = releases(shop)
+    edit(shop, "2.2.1")
+    update = shop.start(*UPDATE, "--scheduled").until_step("converge", within_s=600)
+    shop.run(*EVENT)
+    assert (update.wait().code, "Yielded to" in update.output) == (0, True), update
+    assert releases(shop) == before
+    assert [len(shop.tier(tier)) for tier in ("web", "db")] == [3, 3], "a temporary VM is left"
+
+
+def test_a_hook_that_dies_is_reported_and_does_not_stop_a_rollback(shop: DatabaseShop) -> None:
+    """The hook belongs to the earlier release, and dies only once the later one has run."""
+    edit(shop, "2.2.2", "add_action('upgrader_process_complete', fn() => get_option('later') && missing_hook());")
+    shop.run(*UPDATE, "--skip-staging")
+    before = releases(shop)
+    edit(shop, "2.2.3", "add_action('upgrader_process_complete', fn() => update_option('later', 1));")
+    shop.run(*UPDATE, "--skip-staging")
+    with shopping(shop):
+        assert "missing_hook" in shop.run("wordpress-rollback", "--yes", exit_code=5).said
+    assert releases(shop) == before
+
+
 def test_two_updates_at_once_end_with_one_release(shop: DatabaseShop) -> None:
     before = releases(shop)
     edit(shop, "2.3.0")
