@@ -19,6 +19,7 @@ from thems_jobs import resources
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.lab import faults
 from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables, compute_tier_digest
+from thems_jobs.programs import write_zipapps
 
 SHORT = os.environ.get("THEMS_BENCH") == "short"  # only checks that the benchmarks still run
 CLONE_S, BOOT_S, CLONE_SLOTS = (3, 2, 4) if SHORT else (20, 15, 4)  # of a real cluster, simulated in the lab
@@ -81,7 +82,8 @@ class Bench:
         """Run ansible-playbook directly, in the lab's network; return its duration in seconds."""
         layout, folder = self.shop.layout, self.shop.folder
         (folder / "inventory.json").write_text(json.dumps(inventory))
-        (folder / "variables.json").write_text(json.dumps(variables))
+        programs = write_zipapps(folder / f"programs-{time.monotonic_ns()}")
+        (folder / "variables.json").write_text(json.dumps({**variables, "thems_programs": str(programs)}))
         ansible = resources.find_resource("ansible")
         environment = {
             **os.environ, "ANSIBLE_CONFIG": str(ansible / "ansible.cfg"), "ANSIBLE_ROLES_PATH": str(ansible / "roles"),

@@ -31,7 +31,7 @@ pytestmark = [
 
 AIM_CAPACITY = {3: 2.5, 5: 3.8}
 AIM_WRITER_OTHER, AIM_WRITER_PURCHASE, AIM_PHP, AIM_WAIT_S = 0.2, 0.55, 1.05, 1.5
-MISSED = {"other": 0.39, "php": 1.15}  # as shipped; see "Missed targets" in README.md
+MISSED = {"other": 0.28, "php": 1.15}  # as shipped; see "Missed targets" in README.md
 NODE_CORES = 0.05  # above its idle use; small enough that PHP on two cores can saturate five nodes
 SHOPPERS_PER_NODE, VISITS, PURCHASES = 4, 10, 8
 IDLE_S, RAMP_S, WINDOW_S, FAULT_S = 5, 6, 40, 8
@@ -134,8 +134,8 @@ def keep_browsing(shoppers: int, visit: Callable[[int], Iterator[object]]) -> It
 def measure_capacity(site: Site, web: WebLab, size: int, tell: Tell) -> float:
     """Return the pages per second with `size` limited nodes. A page at the window's edge counts in proportion.
 
-    Keepalives and health checks take a fixed 2 to 3 % of a core. They come on top of the limit, or they would be half
-    of it, and more in a larger cluster.
+    Keepalives and health checks take a fixed 2 % of a core with three nodes, and up to 4 % with five. They come on top
+    of the limit, or they would use most of it.
     """
     pids = [node.process.pid for node in site.cluster.nodes[:size]]
     shoppers = SHOPPERS_PER_NODE * (size if web is site.on else 1)
