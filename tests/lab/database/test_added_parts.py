@@ -35,7 +35,8 @@ def test_object_storage_and_monitoring_are_added_while_customers_buy(tmp_path: P
         before = {vm.vmid for vm in shop.vms() if vm.status == "running"}
         terminal.run("thems-jobs lab zabbix")  # it also offers Zabbix' packages and starts the chat
         change_platform(shop.layout, {}, "store")
-        print(terminal.run("thems-jobs init --new-secrets --yes"))
+        login = f"--password-file {shop.layout.root_password}"
+        print(terminal.run(f"thems-jobs lab enter thems-jobs init --new-secrets {login} --yes"))
         with shopping(shop):
             print(terminal.run("thems-jobs up --yes"))
         assert before < {vm.vmid for vm in shop.vms() if vm.status == "running"}, "no VM is replaced"
