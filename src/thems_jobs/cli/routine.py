@@ -6,6 +6,7 @@ import shutil
 import sys
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -15,6 +16,7 @@ from thems_jobs.cli import execute, run_log
 from thems_jobs.cli.notify import notify_outcome
 from thems_jobs.cli.options import add_shared_options
 from thems_jobs.cli.signals import handle_signals
+from thems_jobs.errors import UsageError
 from thems_jobs.run.invocation import Invocation
 
 if TYPE_CHECKING:
@@ -119,11 +121,14 @@ def _preload() -> None:
     import gc
     import importlib
 
+    from thems_jobs.ops.ansible_vars import preload_roles
     from thems_jobs.output.report import load_report_template
 
     for name in PRELOADED:
         importlib.import_module(f"thems_jobs.{name}")
     load_report_template()
+    with suppress(UsageError):  # each task that needs the file reports it
+        preload_roles()
     gc.freeze()  # or each child's garbage collector would copy all these objects
 
 

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import asdict
 from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import yaml
 
@@ -21,6 +21,7 @@ from thems_jobs.core.schema.zabbix import get_server_address
 from thems_jobs.errors import UsageError
 from thems_jobs.ops.roles.registry import get_effects
 
+PLAYBOOKS, ROLE_FILES = ("*.yml", "tasks/*.yml"), "roles/{}/**/*"
 OWN_ROLE = "{{ thems_role }}"  # how playbooks include the role of the VM's tier
 CUSTOM_ROLE = "{{ thems_custom_folder }}/{{ thems_custom_role.name }}"  # its digest is among the variables
 # The secrets digest keeps the former variable names. Otherwise every VM would appear to have outdated secrets.
@@ -96,40 +97,73 @@ def compute_tier_digest(platform: Platform, tier: str, ansible: Path | None = No
 
 def compute_role_digest(role: str, variables: Mapping[str, Any], ansible: Path | None = None) -> str:
     """Return the digest (12 hex digits) of a role's files, programs and variables."""
-    root = ansible or resources.find_resource("ansible")
+    tree = _Tree(ansible) if ansible else _open_bundled()
+    files = tree.select(role, variables)
     total = hashlib.sha256(json.dumps(variables, sort_keys=True).encode())
-    installed = set[str]()
-    for path in _sources(root, role, variables):
-        content = _content(path)
-        total.update(str(path.relative_to(root)).encode() + b"\0" + content)
-        installed.update(programs.INSTALLED.findall(content.decode()) if path.suffix == ".yml" else ())
-    for program in sorted(installed):
-        total.update(json.dumps(programs.collect_sources(program)).encode())
+    for content in (*(file.content for file in files), *tree.read_programs(files)):
+        total.update(content)
     return total.hexdigest()[:12]
 
 
-def _sources(root: Path, role: str, variables: Collection[str]) -> list[Path]:
-    """Return the files below `root` that are used to configure a VM with this role and these variables."""
-    files = [file for pattern in ("*.yml", "tasks/*.yml") for file in resources.find_shipped_files(root, pattern)]
-    files += _files(root, role)
-    known = {OWN_ROLE, CUSTOM_ROLE, role}
-    for path in files:  # grows during the iteration
-        for name in {*_included(_read_yaml(path), variables)} - known if path.suffix == ".yml" else ():
-            known.add(name)
-            files += _files(root, name)
-    return sorted(files)
+def preload_roles() -> None:
+    """Read all bundled roles and their programs, for forked processes. Raise UsageError on invalid YAML."""
+    tree = _open_bundled()
+    roles = [ROLE_FILES.format(folder.name) for folder in (tree.root / "roles").iterdir()]
+    for pattern in (*PLAYBOOKS, *roles):
+        tree.read_programs(tree.read(pattern))
 
 
-def _files(root: Path, role: str) -> list[Path]:
-    """Return a role's files. Raise ValueError if it has none, because the digest would be incomplete."""
-    if found := resources.find_shipped_files(root, f"roles/{role}/**/*"):
+class _File(NamedTuple):
+    """An Ansible file. `parsed` is None unless it is YAML. `content` is what the digest covers, with its path."""
+
+    path: Path
+    parsed: Any
+    content: bytes
+
+
+class _Tree:
+    """A directory of playbooks and roles. It reads each file once: that is half the work of an idle run."""
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        self.read = cache(self._read)
+        self._read_program = cache(lambda name: json.dumps(programs.collect_sources(name)).encode())
+
+    def select(self, role: str, variables: Collection[str]) -> list[_File]:
+        """Return the files that configure a VM with this role and these variables, sorted by path."""
+        files = [file for pattern in PLAYBOOKS for file in self.read(pattern)] + self._read_role(role)
+        known = {OWN_ROLE, CUSTOM_ROLE, role}
+        for file in files:  # grows during the iteration
+            for name in {*_included(file.parsed, variables)} - known:
+                known.add(name)
+                files += self._read_role(name)
+        return sorted(files, key=lambda file: file.path.parts)
+
+    def read_programs(self, files: Collection[_File]) -> list[bytes]:
+        """Return the sources of the programs that these files install, sorted by name."""
+        names = {name for file in files if file.parsed for name in programs.INSTALLED.findall(file.content.decode())}
+        return [self._read_program(name) for name in sorted(names)]
+
+    def _read_role(self, role: str) -> list[_File]:
+        """Return a role's files. Raise ValueError if it has none, because the digest would be incomplete."""
+        if found := self.read(ROLE_FILES.format(role)):
+            return found
+        folder = self.root / "roles"
+        raise ValueError(f"an Ansible file includes the role {role!r}, which is not in {folder}, or not in git")
+
+    def _read(self, pattern: str) -> list[_File]:
+        """Return the files that match. YAML comments and layout are ignored, because they do not affect a VM."""
+        found = []
+        for path in resources.find_shipped_files(self.root, pattern):
+            parsed = _read_yaml(path) if path.suffix == ".yml" else None
+            content = json.dumps(parsed, default=str).encode() if path.suffix == ".yml" else path.read_bytes()
+            found.append(_File(path, parsed, str(path.relative_to(self.root)).encode() + b"\0" + content))
         return found
-    raise ValueError(f"an Ansible file includes the role {role!r}, which is not in {root / 'roles'}, or not in git")
 
 
-def _content(path: Path) -> bytes:
-    """Return the bytes to hash for a file. YAML comments and layout are ignored, because they do not affect a VM."""
-    return json.dumps(_read_yaml(path), default=str).encode() if path.suffix == ".yml" else path.read_bytes()
+@cache
+def _open_bundled() -> _Tree:
+    return _Tree(resources.find_resource("ansible"))
 
 
 def _read_yaml(path: Path) -> Any:

@@ -363,7 +363,7 @@ def test_a_bug_is_one_line_and_a_log_file(
     run: Run, platform_file: Path, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
-    monkeypatch.setattr(resources, "find_resource", lambda *_: 1 / 0)
+    monkeypatch.setattr("hashlib.sha256", lambda *_: 1 / 0)
     code, out, err = run("status", "--platform", platform_file)
     assert (code, out) == (1, "")
     assert len(err.strip().splitlines()) == 1, err
