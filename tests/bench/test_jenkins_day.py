@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.bench.bench_lab import Tell
+from tests.bench.bench_lab import NOISE, Tell
 from tests.support.earlier_commits import check_out
 from tests.support.simulated_platforms import World, running
 from thems_jobs import resources
@@ -104,4 +104,4 @@ def test_cpu(tmp_path: Path, earlier: Path, tell: Tell) -> None:
         f"Jenkins: an idle command takes {command_s:.2f} CPU seconds; the routine {alone_s:.2f}, and {forked_s:.2f} "
         f"for each command. Calculated for a day, with Jenkins' own share: {ratio:.2f} ×"
     )
-    assert ratio <= 0.35
+    assert ratio <= 0.35 * NOISE

@@ -122,7 +122,7 @@ class _File(NamedTuple):
 
 
 class _Tree:
-    """A directory of playbooks and roles. It reads each file once: that is half the work of an idle run."""
+    """A directory of playbooks and roles. It reads each file once, because every run needs their digests."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
