@@ -8,7 +8,7 @@ from tests.simulation.platforms import draft_for_schedules
 from tests.simulation.world import Odds, Vm, World
 from thems_jobs.core.machines.identity import find_tier, format_machine_name, get_address
 from thems_jobs.core.schema.database import BackupConfig
-from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.schema.platform import Platform, list_addresses
 
 PROXIES = 2
 
@@ -101,7 +101,8 @@ def _bring_back_a_place(world: World, chance: random.Random, _until: float) -> s
     proxies = machines(world, "proxy")
     if not proxies:
         return ""
-    proxy, name = chance.choice(proxies), format_machine_name(world.platform, "db", 10)
+    last = len(list_addresses(world.platform.tiers["db"].network))
+    proxy, name = chance.choice(proxies), format_machine_name(world.platform, "db", last)
     proxy.table = {name: (f"{get_address(world.platform, name)}:3306", 100), **proxy.table}
     return f"{proxy.name} lists {name}, by hand"
 
