@@ -30,6 +30,7 @@ def test_runs_killed_after_every_single_step_in_turn_lose_no_order(shop: Databas
             steps = kill_in_turn(lambda kill, command=command: shop.start(*command, on_step=kill), every_step=True)
             words = sorted(f"{action} {target}" for action, target in steps)
             assert len(words) >= 12, f"{way}: killed only after {words}"
+            assert len({action for action, _ in steps}) >= 8, f"{way}: killed only after {words}"
             expect_sound(shop, orders, members)
             print(f"{way}: killed after {len(words)}: {', '.join(words)}")
     print(f"{len(orders.acknowledged)} orders, {len(orders.refused)} refused, {orders.longest_gap_s:.2f} s")
