@@ -37,6 +37,7 @@ class Subject:
     image: TemplateImage
     wait: Callable[[float], None]
     make_foreign: Callable[[int], None]
+    token_id: str
 
     def until(self, check: Callable[[], T], message: str) -> T:
         """Let time pass until a check is true."""
@@ -84,7 +85,7 @@ def model() -> Subject:
         world.vms[vmid] = Vm(vmid, "postgres", "pve1", created_at=long_ago)
 
     image = TemplateImage("debian", 900, "pve1", long_ago)
-    return Subject(ProxmoxOfRun(Session(world, chance)), image, clock.pass_by, make_foreign)
+    return Subject(ProxmoxOfRun(Session(world, chance)), image, clock.pass_by, make_foreign, platform.proxmox.token_id)
 
 
 def lab_subject(lab: Lab) -> Subject:
@@ -99,7 +100,8 @@ def lab_subject(lab: Lab) -> Subject:
         assert lab.ended(qemu.post(vmid=vmid, name="postgres", memory=16)) == "OK"
 
     image = TemplateImage("debian-12", TEMPLATE, "pve1", 0.0)
-    return Subject(Proxmox(settings, "shop", lab.directory, 10.0), image, lambda _seconds: None, make_foreign)
+    proxmox = Proxmox(settings, "shop", lab.directory, 10.0)
+    return Subject(proxmox, image, lambda _seconds: None, make_foreign, settings.token_id)
 
 
 @pytest.fixture(scope="module")
@@ -243,6 +245,13 @@ def test_tasks_are_listed_while_and_after_they_run(subject: Subject) -> None:
     upid = subject.begin_clone()
     subject.until(lambda: upid in {task.upid for task in subject.proxmox.list_tasks()}, "the task is listed")
     assert subject.ended(upid).vmid in (subject.image.vmid, NEW)
+
+
+def test_a_task_is_listed_under_the_token_that_started_it(subject: Subject) -> None:
+    """Otherwise a run takes the clone of a killed run for dead, and creates its VM a second time."""
+    upid = subject.begin_clone()
+    users = subject.until(lambda: [task.user for task in subject.proxmox.list_tasks() if task.upid == upid], "listed")
+    assert users == [subject.token_id]
 
 
 def test_the_record_is_changed_by_compare_and_swap(subject: Subject) -> None:

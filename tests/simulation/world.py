@@ -188,8 +188,9 @@ class World:
 
     def task(self, node: str, kind: str, vmid: int, seconds: float, end: Callable[[], str]) -> str:
         """Start a task and return its UPID. It ends after `seconds` with the error `end` returns ("" for none)."""
-        upid = f"UPID:{node}:{next(self._numbers):08X}:0000AAAA:{int(self.now()):08X}:{kind}:{vmid}:thems@pve!jobs:"
-        self.tasks[upid] = Task(upid, node, kind, vmid, "thems@pve!jobs", self.now(), None, "")
+        user = self.platform.proxmox.token_id  # by this, a run recognizes the tasks of a killed run
+        upid = f"UPID:{node}:{next(self._numbers):08X}:0000AAAA:{int(self.now()):08X}:{kind}:{vmid}:{user}:"
+        self.tasks[upid] = Task(upid, node, kind, vmid, user, self.now(), None, "")
 
         def over() -> None:
             error = end()
