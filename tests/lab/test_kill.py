@@ -19,12 +19,6 @@ WAYS = {"up": (UP, 3), "down": (DOWN, 2)}
 MOST_STEPS = 16  # per run; a run that is to be killed later than this must finish first
 
 
-def to(shop: Shop, way: str) -> None:
-    """Bring the platform to the starting state for this direction."""
-    if way == "down":
-        shop.run(*UP)
-
-
 def test_runs_killed_after_every_kind_of_step_in_turn_still_end(shop: Shop) -> None:
     for way, (command, web) in WAYS.items():
         steps = kill_in_turn(lambda kill, command=command: shop.start(*command, on_step=kill))
@@ -33,12 +27,10 @@ def test_runs_killed_after_every_kind_of_step_in_turn_still_end(shop: Shop) -> N
 
 
 @pytest.mark.parametrize("index", range(1, MOST_STEPS + 1))
-@pytest.mark.parametrize("way", WAYS)
-def test_a_run_killed_after_its_nth_step_is_finished_by_the_next(shop: Shop, way: str, index: int) -> None:
-    command, web = WAYS[way]
-    to(shop, way)
-    run = shop.start(*command, on_step=kill_when(lambda run: len(run.steps) == index)).wait()
-    assert run.code in (0, -signal.SIGKILL), str(run)
-    assert index < MOST_STEPS or run.code == 0, f"it has more steps than are tested: {run}"
-    shop.run(*command)
-    shop.expect_settled(web)
+def test_a_run_killed_after_its_nth_step_is_finished_by_the_next(shop: Shop, index: int) -> None:
+    for command, web in WAYS.values():  # each way starts where the other ends
+        run = shop.start(*command, on_step=kill_when(lambda run: len(run.steps) == index)).wait()
+        assert run.code in (0, -signal.SIGKILL), str(run)
+        assert index < MOST_STEPS or run.code == 0, f"it has more steps than are tested: {run}"
+        shop.run(*command)
+        shop.expect_settled(web)
