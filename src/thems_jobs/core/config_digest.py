@@ -54,7 +54,7 @@ def get_applied_digest(machine: Machine) -> str:
 
 
 def has_old_secrets(facts: Facts, machine: Machine) -> bool:
-    """Return whether a VM has a password or key that was since rotated. False if its stamp has no secrets digest."""
+    """Return whether a VM's secrets were since rotated, added or removed. False if its stamp has no secrets digest."""
     known, wanted = _split(get_applied_digest(machine))[1], _split(facts.configurations.get(machine.tier, ""))[1]
     return bool(known) and known != wanted
 

@@ -201,7 +201,7 @@ def _release_json(facts: Facts) -> dict[str, Any] | None:
 
 def _health(platform: Platform, facts: Facts, row: MachineRow) -> str:
     machine = facts.machines[row.name]
-    old = ", has an old password or key" if has_old_secrets(facts, machine) else ""
+    old = ", its secrets are out of date" if has_old_secrets(facts, machine) else ""
     if machine.clone and machine.clone != "cloning":
         return f"its clone failed: {machine.clone}"
     if not machine.exists:

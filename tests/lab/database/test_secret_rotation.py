@@ -22,7 +22,7 @@ from thems_jobs.lab.first_day import change_platform
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1800)]
 
-OLD = "has an old password or key"
+OLD = "its secrets are out of date"
 AUTHORITY = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 7300"
 
 

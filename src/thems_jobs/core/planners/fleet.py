@@ -411,7 +411,7 @@ def _change_of(facts: Facts, usage: TierUsage, machine: Machine, steps: tuple[St
     elif not machine.converged:
         reason = "its mTLS certificate is due for renewal"
     elif has_old_secrets(facts, machine):
-        reason = "it has an old password or key"
+        reason = "its secrets are out of date"
     else:
         reason = machine.health if machine.health not in ("", "ok") else "its configuration is out of date"
     return Change("repair", machine.name, machine.node, reason)

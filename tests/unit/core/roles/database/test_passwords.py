@@ -64,7 +64,7 @@ def test_proxysql_which_knows_one_password_gets_it_after_the_shop_which_knows_tw
 def test_the_plan_says_why_vms_are_reconfigured() -> None:
     plan = provision(changed())
     assert not plan.refusals
-    assert {change.why for change in plan.changes if "web" in change.machine} == {"it has an old password or key"}
+    assert {change.why for change in plan.changes if "web" in change.machine} == {"its secrets are out of date"}
     assert {change.machine.rsplit("-", 1)[0] for change in plan.changes} == {"shop-web", "shop-db", "shop-proxy"}
 
 
