@@ -1,7 +1,7 @@
 """Labs for the tests here. Those with a platform are restored from the snapshots of stages.py."""
 
 import os
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import pytest
@@ -10,6 +10,18 @@ from tests.lab.database_shop import DatabaseShop
 from tests.lab.real_lab import Lab, NewMachine, a_lab
 from tests.lab.shop import Shop
 from tests.lab.stages import restore
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(
+    item: pytest.Function, call: pytest.CallInfo[None]
+) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Add the VMs' warnings to a failure."""
+    report = yield
+    shop = next((one for one in (item.funcargs or {}).values() if isinstance(one, Shop)), None)
+    if report.failed and call.when == "call" and shop:
+        report.sections.append(("the lab", shop.describe_state(call.start)))
+    return report
 
 
 @pytest.fixture(autouse=True)

@@ -20,7 +20,7 @@ import yaml
 
 from tests.lab.real_lab import lab_command
 from tests.support.waiting import eventually
-from thems_jobs.lab import faults
+from thems_jobs.lab import faults, telegram
 from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.first_day import set_keys
@@ -336,6 +336,26 @@ class Shop:
             done = subprocess.run(login, stdin=file, capture_output=True, text=True, check=False, timeout=60)
         assert done.returncode == 0, f"{vm.name}: {command}: {done.stderr}"
         return done.stdout
+
+    def run_in_guest(self, vm: Vm, script: str) -> str:
+        """Run a script as root through the guest agent, which needs neither the network nor free disk space."""
+        return self.client.run_in_guest(f"/nodes/{vm.node}/qemu/{vm.vmid}", ["sh", "-c", script])
+
+    def describe_state(self, since: float) -> str:
+        """Return the host's load, and each running VM's last warnings since a Unix time. They go with the lab."""
+        script = f"timeout 10 journalctl --quiet --no-hostname --priority warning --since @{since:.0f} --lines 30"
+        found = ["load {:.0f} in the last minute, {:.0f} in the last five".format(*os.getloadavg())]
+        with suppress(LabError):  # the test may have stopped the API
+            for vm in (vm for vm in self.vms() if vm.status == "running"):
+                try:
+                    found.append(f"{vm.name}:\n{self.run_in_guest(vm, script)}")
+                except LabError as error:
+                    found.append(f"{vm.name}: {error}")
+        return "\n".join(found)
+
+    def list_ringing_alerts(self, since: float) -> list[str]:
+        """Return the messages in the lab's Telegram chat that rang after a Unix time."""
+        return [one.text for one in telegram.read_messages(self.layout) if one.rings and one.at > since]
 
     def table(self, balancer: Vm) -> dict[str, Any]:
         """Return the output of `thems-balancer show`."""

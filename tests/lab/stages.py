@@ -9,6 +9,7 @@ import hashlib
 import os
 import shutil
 import tempfile
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
@@ -99,9 +100,13 @@ def restore(stage: str, folder: Path) -> Iterator[DatabaseShop]:
             layout = LabLayout(Path(running))
         else:
             layout = stack.enter_context(_start(stage, folder)).layout
-        shop = DatabaseShop(layout, connect(layout), folder)
+        shop, began = DatabaseShop(layout, connect(layout), folder), time.time()
         stack.callback(shop.end_runs)
-        yield shop
+        try:
+            yield shop
+        except Exception:  # a fixture never sees its test's failure: conftest.py reports those
+            print(shop.describe_state(began))
+            raise
 
 
 @contextmanager

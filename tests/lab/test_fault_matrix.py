@@ -56,18 +56,13 @@ def run_in_lab(shop: WatchedShop, *arguments: str) -> None:
     assert done.returncode == 0, done.stderr
 
 
-def run_in_vm(shop: WatchedShop, vm: Vm, script: str) -> str:
-    """Run a script through the guest agent, which needs neither the network nor free disk space."""
-    return shop.client.run_in_guest(f"/nodes/{vm.node}/qemu/{vm.vmid}", ["sh", "-c", script])
-
-
 def find_busiest(shop: WatchedShop, tier: str) -> Vm:
     """Return the VM whose failure matters most: the database's writer, the holder of a VIP, or else the first."""
     vms = shop.tier(tier)
     if tier == "db":
         writer = find_writer(shop.layout)
         return next(vm for vm in vms if vm.name == writer)
-    return max(vms, key=lambda vm: len(run_in_vm(shop, vm, "ip -o -4 address").splitlines()))
+    return max(vms, key=lambda vm: len(shop.run_in_guest(vm, "ip -o -4 address").splitlines()))
 
 
 def choose_victim(shop: WatchedShop, cell: Cell) -> Vm:
@@ -82,7 +77,7 @@ def choose_victim(shop: WatchedShop, cell: Cell) -> Vm:
 
 def list_units(shop: WatchedShop, vm: Vm, pattern: str) -> list[str]:
     """Return the running services that match the pattern."""
-    listed = run_in_vm(shop, vm, "systemctl list-units --type=service --state=running --plain --no-legend")
+    listed = shop.run_in_guest(vm, "systemctl list-units --type=service --state=running --plain --no-legend")
     return [unit for unit in (line.split()[0] for line in listed.splitlines()) if fnmatch(unit, f"{pattern}.service")]
 
 
@@ -93,7 +88,7 @@ def list_working_pids(shop: WatchedShop, vm: Vm, units: list[str]) -> set[str]:
         pid=$(systemctl show --value -p MainPID "$unit")
         ! grep -qs '^State:.[^TZ]' "/proc/$pid/status" || echo "$pid"
     done"""
-    return set(run_in_vm(shop, vm, script).split())
+    return set(shop.run_in_guest(vm, script).split())
 
 
 def await_cleared_alerts(shop: WatchedShop, vm: Vm) -> None:
@@ -106,7 +101,7 @@ def await_cleared_alerts(shop: WatchedShop, vm: Vm) -> None:
         assert not [p["name"] for p in found if p["objectid"] in own or p["name"].startswith(OF_THE_SHOP)]
         return True
 
-    run_in_vm(shop, vm, "rm -f /run/thems-heal/*")  # also those of a fault on another VM
+    shop.run_in_guest(vm, "rm -f /run/thems-heal/*")  # also those of a fault on another VM
     eventually(is_clear, f"Zabbix still has problems of {vm.name} or the shop", CLEAR_S)
 
 
@@ -124,10 +119,10 @@ def restore(shop: WatchedShop, tier: str, vm: Vm) -> None:
     """Wait until a VM passes its health check again. Repair it if it does not by itself."""
     health = read_platform(shop.layout.platform).tiers[tier].health
     check = f"curl -s -m 3 -o /dev/null -w %{{http_code}} http://{vm.address}:{health.port}{health.path} || true"
-    if not holds_within(lambda: run_in_vm(shop, vm, check) == "200", RECOVER_S):
+    if not holds_within(lambda: shop.run_in_guest(vm, check) == "200", RECOVER_S):
         print(f"{vm.name} needs provision")
         shop.run("provision", tier, "--yes")
-    run_in_vm(shop, vm, "rm -f /run/thems-heal/*")  # otherwise its alerts stay open for ten minutes
+    shop.run_in_guest(vm, "rm -f /run/thems-heal/*")  # otherwise its alerts stay open for ten minutes
 
 
 def holds_within(check: Callable[[], object], within_s: float) -> bool:
@@ -146,7 +141,7 @@ def broken(shop: WatchedShop, cell: Cell, vm: Vm, units: list[str]) -> Iterator[
         full_disk.set_full(shop.layout, full_disk.find_disk(shop.layout, vm.vmid), True)
     killed = set() if cell.fault == FROZEN else list_working_pids(shop, vm, units)
     if units:
-        run_in_vm(shop, vm, f"systemctl kill --signal={'STOP' if cell.fault == FROZEN else 'KILL'} {names}")
+        shop.run_in_guest(vm, f"systemctl kill --signal={'STOP' if cell.fault == FROZEN else 'KILL'} {names}")
     try:
         yield lambda: not units or len(list_working_pids(shop, vm, units) - killed) == len(units)
     finally:
@@ -155,7 +150,7 @@ def broken(shop: WatchedShop, cell: Cell, vm: Vm, units: list[str]) -> Iterator[
         elif cell.fault == DISK_FULL:
             full_disk.set_full(shop.layout, full_disk.find_disk(shop.layout, vm.vmid), False)
         else:
-            run_in_vm(shop, vm, f"systemctl kill --signal=CONT {names} || true")
+            shop.run_in_guest(vm, f"systemctl kill --signal=CONT {names} || true")
 
 
 def measure(shop: WatchedShop, cell: Cell, vm: Vm, units: list[str]) -> tuple[Result, str]:

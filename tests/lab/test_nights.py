@@ -14,7 +14,6 @@ from tests.lab.real_lab import lab_command
 from tests.lab.shop import Run
 from tests.lab.wordpress_shop import Browser, shopping, uploading
 from thems_jobs.clients.http_check import CART_CHECK
-from thems_jobs.lab import telegram
 from thems_jobs.lab.apt_repository import UPDATE_PACKAGE, AptRepository, publish_update
 from thems_jobs.lab.layout import BALANCERS
 
@@ -125,4 +124,4 @@ def test_a_night_loses_no_request_and_wakes_nobody(shop: DatabaseShop, night: in
     assert run.said.count(" in all") == 1, "one plan"
     assert run.said.count(f"it brings {UPDATE_PACKAGE} ") == len(TIERS)
     assert read_versions(shop, *TIERS).isdisjoint(before)
-    assert [one.text for one in telegram.read_messages(shop.layout) if one.rings and one.at > began] == []
+    assert shop.list_ringing_alerts(began) == []

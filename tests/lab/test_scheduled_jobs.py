@@ -8,7 +8,6 @@ import yaml
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.wordpress_shop import edit, releases, shopping
 from tests.support.sandbox import CHECKOUT
-from thems_jobs.lab import telegram
 from thems_jobs.lab.schedule import STARTED_BY
 
 pytestmark = [pytest.mark.timeout(2700)]
@@ -50,7 +49,7 @@ def test_a_day_loses_no_request_and_wakes_nobody(shop: DatabaseShop, day: int) -
     assert [job for job in ("backup", "restore-test", "hourly-update") if not runs[job].steps] == [], "they had work"
     assert len(releases(shop) - before) == 1
     assert {vm.name for vm in shop.vms()} == machines, "a temporary VM is left"
-    assert [one.text for one in telegram.read_messages(shop.layout) if one.rings and one.at > began] == []
+    assert shop.list_ringing_alerts(began) == []
 
 
 @pytest.mark.lab

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from thems_jobs.netns import use_host_network
+
 FOLDER = Path(__file__).parents[2] / ".cache" / "conda"
 
 
@@ -22,7 +24,8 @@ def install_package(name: str, version: str) -> Path:
     with (FOLDER / f"{prefix.name}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not (prefix / ".installed").exists():
-            _create_environment(prefix, f"{name}={version}")
+            with use_host_network():  # a lab's network has no internet
+                _create_environment(prefix, f"{name}={version}")
             (prefix / ".installed").touch()
     return prefix
 

@@ -81,7 +81,7 @@ def s3_server(folder: Path) -> AbstractContextManager[str]:
 
 
 def install_minio() -> Path:
-    """Return MinIO's binary. The first call downloads it, so make it before entering a network namespace."""
+    """Return MinIO's binary. The first call downloads it."""
     return install_package("minio-server", MINIO_VERSION) / "bin" / "minio"
 
 

@@ -15,10 +15,9 @@ from tests.lab.stages import restore
 from tests.lab.store_shop import move_backups_to_bucket
 from tests.lab.terminal import Terminal
 from tests.lab.wordpress_shop import Browser, paths_of, picture, shopping, upload
-from tests.support.s3_server import KEY, add_minio_user, install_minio, key_of, run_minio
+from tests.support.s3_server import KEY, add_minio_user, key_of, run_minio
 from tests.support.sandbox import CHECKOUT
 from tests.support.waiting import eventually
-from thems_jobs.lab import telegram
 from thems_jobs.lab.apt_repository import AptRepository, publish_update
 from thems_jobs.lab.first_day import change_platform
 from thems_jobs.lab.layout import ROUTER_ADDRESS, LabLayout
@@ -48,14 +47,13 @@ def test_object_storage_and_monitoring_are_added_while_customers_buy(tmp_path: P
         assert not any(shop.ssh(vm, "sudo find /srv/shop/shared/uploads -name 'hat*'") for vm in shop.tier("web"))
         eventually(lambda: path in shop.run("logs", "--json", "hat.png").output, "the request was not logged", 120)
         shop.run("backup", "--yes")
-        assert [one.text for one in telegram.read_messages(shop.layout) if one.rings and one.at > began] == []
+        assert shop.list_ringing_alerts(began) == []
 
 
 @contextmanager
 def backing_up_elsewhere(layout: LabLayout, folder: Path) -> Iterator[None]:
     """Run an S3 server beside the lab, and move the backups there. The nodes' key has the how-to's policy."""
     (statement,) = re.findall(r"(?s)```json\n(.*?)```", PAGE.read_text())
-    install_minio()  # the lab's network has no internet
     with ExitStack() as stack:
         with use_network(layout.netns):
             endpoint = stack.enter_context(run_minio(folder, address=ROUTER_ADDRESS))

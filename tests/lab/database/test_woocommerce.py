@@ -31,8 +31,11 @@ def test_updates_an_event_and_a_rollback_succeed_while_customers_order(shop: Dat
             shop.run("wordpress-update", "--yes")
         expect_tables_as_new_ones(shop, Path(newer))
 
-    (before,) = releases(shop)
     edit(shop, "1.1.0")
+    with shopping(shop):
+        assert "test-release" in dict(shop.run("wordpress-update", "--yes").steps), "it passes the visual comparison"
+
+    (before,) = releases(shop)
     select_block_theme(site)
     with shopping(shop):
         run = shop.run("wordpress-update", "--accept-visual-changes", "--yes")
