@@ -72,17 +72,20 @@ def schedule(begin: Begin) -> tuple[Schedule, Wish]:
     return made, begin(made)
 
 
-def calls_of(begin: Begin) -> list[int]:
-    """Return the call numbers of a fault-free run. With a database tier, return only those of the writes.
+def calls_of(begin: Begin, how: str) -> list[int]:
+    """Return the call numbers of a fault-free run at which to interrupt it.
 
-    A run only polls between writes, and database runs are slow, so only the exhaustive run kills at their reads too.
+    A read has no effect that could land late. Database runs are slow, so only the exhaustive run kills at their reads.
     """
     whole, wish = schedule(begin)
     outcome = whole.run(wish)
     assert outcome is not None
     assert outcome.exit is ExitCode.OK
     assert whole.last is not None
-    return whole.last.writes if begin in DATABASES and not WHOLE else list(range(1, whole.last.calls + 1))
+    assert whole.last.calls > 10
+    assert len(whole.last.writes) > (10 if begin in DATABASES else 8)
+    only_writes = how == "late" or (begin in DATABASES and not WHOLE)
+    return whole.last.writes if only_writes else list(range(1, whole.last.calls + 1))
 
 
 def finishes(begin: Begin, how: str, index: int) -> None:
@@ -127,9 +130,7 @@ def trouble(begin: Begin, how: str, index: int) -> str:
 @pytest.mark.parametrize("how", ["after", "late", "stopped"])  # "before" a call is after the one before it
 @pytest.mark.parametrize("begin", [*WEB, *DATABASES], ids=lambda begin: begin.__name__)
 def test_killed_at_any_call_the_same_command_finishes(begin: Begin, how: str) -> None:
-    calls = calls_of(begin)
-    assert len(calls) > 10
-    kills = [(begin, how, index) for index in sample(calls, KILLS)]
+    kills = [(begin, how, index) for index in sample(calls_of(begin, how), KILLS)]
     with ProcessPoolExecutor() as processes:
         found = processes.map(trouble, *zip(*kills, strict=True), chunksize=2)
         wrong = [text for text in found if text]
