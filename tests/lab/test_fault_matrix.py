@@ -29,7 +29,8 @@ from thems_jobs.lab import full_disk
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3000)]
 
 HEAL_S, ALERT_S = 150, 240  # how long to wait for each, from the fault
-REPORT_S = 75  # how long to wait for an alert if no request has failed
+TABLE = os.environ.get("FAULT_MATRIX")
+REPORT_S = 75 if TABLE else 0  # how long to wait for an alert if no request has failed: only the table needs that one
 DISK_S = 30  # a full disk stays for at least this long: it matters only at the next write that needs space
 RECOVER_S, CLEAR_S = 60, 300
 RECENT_S = 900  # an older problem was not caused by an earlier cell
@@ -45,7 +46,7 @@ def shop(full_shop: DatabaseShop) -> WatchedShop:
 @pytest.fixture(scope="module")
 def table(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """The file for the results: FAULT_MATRIX, or a temporary one."""
-    path = Path(os.environ.get("FAULT_MATRIX") or tmp_path_factory.mktemp("matrix") / "fault-matrix.md")
+    path = Path(TABLE or tmp_path_factory.mktemp("matrix") / "fault-matrix.md")
     yield path
     if path.exists():
         print(f"\n{path}:\n{path.read_text()}")
