@@ -343,7 +343,8 @@ class Shop:
 
     def describe_state(self, since: float) -> str:
         """Return the host's load, and each running VM's last warnings since a Unix time. They go with the lab."""
-        script = f"timeout 10 journalctl --quiet --no-hostname --priority warning --since @{since:.0f} --lines 30"
+        journal = f"timeout 10 journalctl --quiet --no-hostname --priority warning --since @{since:.0f}"
+        script = f"{journal} | awk '!seen[substr($0, 16)]++' | tail -n 30"  # without repeats; 15 columns are the time
         found = ["load {:.0f} in the last minute, {:.0f} in the last five".format(*os.getloadavg())]
         with suppress(LabError):  # the test may have stopped the API
             for vm in (vm for vm in self.vms() if vm.status == "running"):
@@ -353,9 +354,10 @@ class Shop:
                     found.append(f"{vm.name}: {error}")
         return "\n".join(found)
 
-    def list_ringing_alerts(self, since: float) -> list[str]:
-        """Return the messages in the lab's Telegram chat that rang after a Unix time."""
-        return [one.text for one in telegram.read_messages(self.layout) if one.rings and one.at > since]
+    def expect_no_ringing_alert(self, since: float) -> None:
+        """Assert that no message in the lab's Telegram chat rang after a Unix time."""
+        rang = [one for one in telegram.read_messages(self.layout) if one.rings and one.at > since]
+        assert not rang, "".join(map(telegram.format_message, rang))
 
     def table(self, balancer: Vm) -> dict[str, Any]:
         """Return the output of `thems-balancer show`."""

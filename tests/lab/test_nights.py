@@ -124,4 +124,4 @@ def test_a_night_loses_no_request_and_wakes_nobody(shop: DatabaseShop, night: in
     assert run.said.count(" in all") == 1, "one plan"
     assert run.said.count(f"it brings {UPDATE_PACKAGE} ") == len(TIERS)
     assert read_versions(shop, *TIERS).isdisjoint(before)
-    assert shop.list_ringing_alerts(began) == []
+    shop.expect_no_ringing_alert(began)

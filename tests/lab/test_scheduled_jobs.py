@@ -49,7 +49,7 @@ def test_a_day_loses_no_request_and_wakes_nobody(shop: DatabaseShop, day: int) -
     assert [job for job in ("backup", "restore-test", "hourly-update") if not runs[job].steps] == [], "they had work"
     assert len(releases(shop) - before) == 1
     assert {vm.name for vm in shop.vms()} == machines, "a temporary VM is left"
-    assert shop.list_ringing_alerts(began) == []
+    shop.expect_no_ringing_alert(began)
 
 
 @pytest.mark.lab

@@ -47,7 +47,7 @@ def test_object_storage_and_monitoring_are_added_while_customers_buy(tmp_path: P
         assert not any(shop.ssh(vm, "sudo find /srv/shop/shared/uploads -name 'hat*'") for vm in shop.tier("web"))
         eventually(lambda: path in shop.run("logs", "--json", "hat.png").output, "the request was not logged", 120)
         shop.run("backup", "--yes")
-        assert shop.list_ringing_alerts(began) == []
+        shop.expect_no_ringing_alert(began)
 
 
 @contextmanager
