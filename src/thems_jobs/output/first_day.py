@@ -3,6 +3,8 @@
 from thems_jobs.core.facts import Facts, Phase
 from thems_jobs.core.humanize import format_count
 from thems_jobs.core.roles.balancer import list_certificate_domains
+from thems_jobs.core.roles.database.facts import DatabaseFacts
+from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.schema.platform import Platform
 
 
@@ -27,6 +29,9 @@ def describe_end(platform: Platform, facts: Facts, *, has_certificate: bool, is_
         admin = shop.administrator
         lines += [f"Log in at {shop.url}/wp-admin/ as {admin.name}, with the password in:", f"  {admin.password_file}"]
         lines += [] if shop.smtp_relay else ["The shop sends no email yet: set shop.smtp_relay."]
+    if (cluster := get_cluster_config(platform)) and cluster.backup and facts.get(DatabaseFacts).backup is None:
+        alert = ", and Zabbix alerts until there is one" if platform.zabbix else ""
+        lines.append(f"There is no backup in {cluster.backup} yet{alert}: run thems-jobs backup.")
     if platform.zabbix and not platform.zabbix.telegram:
         lines.append("Nobody gets alerts yet: set zabbix.telegram.")
     if not has_certificate:

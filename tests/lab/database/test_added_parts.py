@@ -2,7 +2,6 @@
 
 import json
 import re
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -10,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.lab.archiving_shop import ArchivingShop, expect_orders_of, export_orders, pass_a_second
+from tests.lab.monitored_shop import WatchedShop
 from tests.lab.orders import writing
 from tests.lab.stages import restore
 from tests.lab.store_shop import move_backups_to_bucket
@@ -30,14 +30,15 @@ PAGE = CHECKOUT / "docs" / "how-to" / "point-in-time-recovery.md"
 
 def test_object_storage_and_monitoring_are_added_while_customers_buy(tmp_path: Path) -> None:
     with restore("wordpress", tmp_path) as shop:
-        terminal, began = Terminal(shop.layout), time.time()
+        terminal = Terminal(shop.layout)
         before = {vm.vmid for vm in shop.vms() if vm.status == "running"}
         terminal.run("thems-jobs lab zabbix")  # it also offers Zabbix' packages and starts the chat
         change_platform(shop.layout, {}, "store")
         login = f"--password-file {shop.layout.root_password}"
         print(terminal.run(f"thems-jobs lab enter thems-jobs init --new-secrets {login} --yes"))
         with shopping(shop):
-            print(terminal.run("thems-jobs up --yes"))
+            print(said := terminal.run("thems-jobs up --yes"))
+        assert "Zabbix alerts until there is one: run thems-jobs backup" in said
         assert before < {vm.vmid for vm in shop.vms() if vm.status == "running"}, "no VM is replaced"
         assert " in all" not in terminal.run("thems-jobs up"), "nothing is left to do"
 
@@ -47,7 +48,8 @@ def test_object_storage_and_monitoring_are_added_while_customers_buy(tmp_path: P
         assert not any(shop.ssh(vm, "sudo find /srv/shop/shared/uploads -name 'hat*'") for vm in shop.tier("web"))
         eventually(lambda: path in shop.run("logs", "--json", "hat.png").output, "the request was not logged", 120)
         shop.run("backup", "--yes")
-        shop.expect_no_ringing_alert(began)
+        alerts = WatchedShop(**vars(shop)).alarms("")
+        assert all("there is no database backup" in alert for alert in alerts), "\n\n".join(alerts)
 
 
 @contextmanager
