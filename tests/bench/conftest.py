@@ -34,9 +34,9 @@ def bench(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bench]:
     if os.geteuid() != 0:
         pytest.skip("lab VMs need root: mounts, network namespaces, control groups")
     layout = LabLayout(tmp_path_factory.mktemp("lab"))
-    up = run_lab("up", "--dir", layout.directory, "--cache", CACHE)
-    assert up.returncode == 0, up.stderr
     try:
+        up = run_lab("up", "--dir", layout.directory, "--cache", CACHE)
+        assert up.returncode == 0, up.stderr
         bench = Bench(Shop(layout, connect(layout), tmp_path_factory.mktemp("shop")))
         bench.shop.run("template", "build", "balancer", "web", "proxy", "db", "--yes")
         bench.control("latencies", clone_s=CLONE_S, boot_s=BOOT_S, clone_slots_per_storage=CLONE_SLOTS)

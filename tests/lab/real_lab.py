@@ -157,9 +157,9 @@ def connect(layout: LabLayout) -> RootClient:
 def a_lab(directory: Path, *options: str) -> Iterator[Lab]:
     """Bring up a lab with the template BASE_VMID, and take it down after use."""
     layout = LabLayout(directory)
-    up = run_lab("up", "--dir", directory, "--cache", CACHE, *options)
-    assert up.returncode == 0, up.stderr
     try:
+        up = run_lab("up", "--dir", directory, "--cache", CACHE, *options)
+        assert up.returncode == 0, up.stderr
         lab = Lab(layout, connect(layout))
         lab.create_base()
         yield lab

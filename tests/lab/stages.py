@@ -116,8 +116,8 @@ def _start(stage: str, folder: Path) -> Iterator[Terminal]:
             _build(stage, snapshots)
         terminal = Terminal(LabLayout(folder / "lab"))
         terminal.layout.directory.mkdir()
-        terminal.run(f"thems-jobs lab up --snapshot {snapshots / stage}")
-        try:
+        try:  # a lab outlives a `lab up` that was killed
+            terminal.run(f"thems-jobs lab up --snapshot {snapshots / stage}")
             _await_backends(DatabaseShop(terminal.layout, connect(terminal.layout), folder))
             yield terminal
         finally:

@@ -55,8 +55,8 @@ class Terminal:
 def empty_cluster(folder: Path, storage: str) -> Iterator[Terminal]:
     terminal = Terminal(LabLayout(folder / "lab"))
     terminal.layout.directory.mkdir()
-    terminal.run(f"thems-jobs lab up --empty --nodes 3 --storage {storage}")
     try:
+        terminal.run(f"thems-jobs lab up --empty --nodes 3 --storage {storage}")
         terminal.run("thems-jobs lab site")
         yield terminal
     finally:
