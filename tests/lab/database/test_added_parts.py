@@ -26,8 +26,6 @@ from thems_jobs.netns import use_network
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(2400)]
 
 PAGE = CHECKOUT / "docs" / "how-to" / "point-in-time-recovery.md"
-# `up` announces the first alert. The second measures the host: two cores build and configure 13 VMs at once.
-EXCUSED = "there is no database backup|Customers wait: one page in twenty"
 
 
 def test_object_storage_and_monitoring_are_added_while_customers_buy(tmp_path: Path) -> None:
@@ -51,7 +49,7 @@ def test_object_storage_and_monitoring_are_added_while_customers_buy(tmp_path: P
         eventually(lambda: path in shop.run("logs", "--json", "hat.png").output, "the request was not logged", 120)
         shop.run("backup", "--yes")
         alerts = WatchedShop(**vars(shop)).alarms("")
-        assert all(re.search(EXCUSED, alert) for alert in alerts), "\n\n".join(alerts)
+        assert all("there is no database backup" in alert for alert in alerts), "\n\n".join(alerts)
 
 
 @contextmanager
