@@ -10,9 +10,8 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from tests.bench.bench_lab import AFTER, BEFORE, BOOT_S, CLONE_S, CLONE_SLOTS, Bench, Scaled, Tell
-from tests.lab.real_lab import CACHE, connect, run_lab
+from tests.lab.real_lab import connect, start_lab
 from tests.lab.shop import PROVISION, Shop
-from thems_jobs.lab.layout import LabLayout
 
 
 @pytest.fixture
@@ -33,18 +32,12 @@ def bench(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bench]:
     """The lab, its templates and a small platform. The latencies are enabled after the templates are built."""
     if os.geteuid() != 0:
         pytest.skip("lab VMs need root: mounts, network namespaces, control groups")
-    layout = LabLayout(tmp_path_factory.mktemp("lab"))
-    try:
-        up = run_lab("up", "--dir", layout.directory, "--cache", CACHE)
-        assert up.returncode == 0, up.stderr
+    with start_lab(tmp_path_factory.mktemp("lab")) as layout:
         bench = Bench(Shop(layout, connect(layout), tmp_path_factory.mktemp("shop")))
         bench.shop.run("template", "build", "balancer", "web", "proxy", "db", "--yes")
         bench.control("latencies", clone_s=CLONE_S, boot_s=BOOT_S, clone_slots_per_storage=CLONE_SLOTS)
         bench.shop.run(*PROVISION)
         yield bench
-    finally:
-        down = run_lab("down", "--dir", layout.directory)
-        assert down.returncode == 0, down.stderr
 
 
 @pytest.fixture(scope="module")

@@ -5,14 +5,13 @@ import re
 import uuid
 from typing import Any
 
-from tests.lab.shop import Shop, Vm
+from tests.lab.shop import Shop, Vm, list_urgent_alerts
 from thems_jobs.core.schema.zabbix import derive_secret
 from thems_jobs.lab import mailbox, telegram
 from thems_jobs.lab.fake_telegram import Message
 from thems_jobs.lab.monitor import WATCHDOG_EMAIL
 
 API = "http://127.0.0.1:8480/api_jsonrpc.php"
-GRAVE = "🔴🔥"
 
 
 class WatchedShop(Shop):
@@ -61,8 +60,8 @@ class WatchedShop(Shop):
         return {
             line: message.at
             for message in reversed(self.messages)
-            for line in message.text.split("\n\n")
-            if line[:1] in GRAVE and re.search(rf"{host}\b", line)
+            for line in list_urgent_alerts(message)
+            if re.search(rf"{host}\b", line)
         }
 
     def heard(self, text: str) -> list[str]:

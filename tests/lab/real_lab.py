@@ -154,20 +154,28 @@ def connect(layout: LabLayout) -> RootClient:
 
 
 @contextmanager
-def a_lab(directory: Path, *options: str) -> Iterator[Lab]:
-    """Bring up a lab with the template BASE_VMID, and take it down after use."""
-    layout = LabLayout(directory)
+def start_lab(directory: Path, *options: str | Path) -> Iterator[LabLayout]:
+    """Run `lab up`, and `lab down` after use. That includes a `lab up` that was killed: the lab outlives it."""
     try:
         up = run_lab("up", "--dir", directory, "--cache", CACHE, *options)
         assert up.returncode == 0, up.stderr
-        lab = Lab(layout, connect(layout))
-        lab.create_base()
-        yield lab
+        yield LabLayout(directory)
     finally:
-        for file in layout.directory.glob("known-*"):
-            file.unlink()
         down = run_lab("down", "--dir", directory)
         assert down.returncode == 0, down.stderr
+
+
+@contextmanager
+def a_lab(directory: Path, *options: str) -> Iterator[Lab]:
+    """Bring up a lab with the template BASE_VMID, and take it down after use."""
+    with start_lab(directory, *options) as layout:
+        lab = Lab(layout, connect(layout))
+        try:
+            lab.create_base()
+            yield lab
+        finally:
+            for file in layout.directory.glob("known-*"):
+                file.unlink()
 
 
 @dataclass

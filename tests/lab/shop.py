@@ -23,6 +23,7 @@ from tests.support.waiting import eventually
 from thems_jobs.lab import faults, telegram
 from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.errors import LabError
+from thems_jobs.lab.fake_telegram import Message
 from thems_jobs.lab.first_day import set_keys
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 from thems_jobs.lab.layout import LabLayout
@@ -49,6 +50,11 @@ _STEP = re.compile(r"\d\d:\d\d:\d\d (\S+) (\S+) (ok|failed|aborted), ")
 def later(hours: float) -> str:
     """Return a time from now as --until takes it."""
     return (datetime.now(UTC) + timedelta(hours=hours)).strftime("%Y-%m-%dT%H:%MZ")
+
+
+def list_urgent_alerts(message: Message) -> list[str]:
+    """Return the paragraphs of a Telegram message that have the severity high or disaster."""
+    return [alert for alert in message.text.split("\n\n") if alert.startswith(("🔴", "🔥"))]
 
 
 @dataclass
@@ -354,9 +360,11 @@ class Shop:
                     found.append(f"{vm.name}: {error}")
         return "\n".join(found)
 
-    def expect_no_ringing_alert(self, since: float) -> None:
-        """Assert that no message in the lab's Telegram chat rang after a Unix time."""
+    def expect_no_ringing_alert(self, since: float, but: str | None = None) -> None:
+        """Assert that no message in the lab's Telegram chat rang after a Unix time, but for an alert with this text."""
         rang = [one for one in telegram.read_messages(self.layout) if one.rings and one.at > since]
+        if but:  # a message may hold several alerts
+            rang = [one for one in rang if {but in alert for alert in list_urgent_alerts(one)} != {True}]
         assert not rang, "".join(map(telegram.format_message, rang))
 
     def table(self, balancer: Vm) -> dict[str, Any]:

@@ -21,7 +21,7 @@ import pytest
 
 from tests.lab import percona, proxysql
 from tests.lab.database_shop import DatabaseShop
-from tests.lab.real_lab import CACHE, connect
+from tests.lab.real_lab import CACHE, connect, start_lab
 from tests.lab.store_shop import move_backups_to_bucket
 from tests.lab.terminal import Terminal, empty_cluster, open_with_all_parts
 from tests.support.go_programs import pause_timeout
@@ -114,14 +114,9 @@ def _start(stage: str, folder: Path) -> Iterator[Terminal]:
     with _hold_snapshots() as snapshots:
         with pause_timeout():  # a build falls on whichever test comes first, and its runs have their own timeouts
             _build(stage, snapshots)
-        terminal = Terminal(LabLayout(folder / "lab"))
-        terminal.layout.directory.mkdir()
-        try:  # a lab outlives a `lab up` that was killed
-            terminal.run(f"thems-jobs lab up --snapshot {snapshots / stage}")
-            _await_backends(DatabaseShop(terminal.layout, connect(terminal.layout), folder))
-            yield terminal
-        finally:
-            terminal.run("thems-jobs lab down")
+        with start_lab(folder / "lab", "--snapshot", snapshots / stage) as layout:
+            _await_backends(DatabaseShop(layout, connect(layout), folder))
+            yield Terminal(layout)
 
 
 def _await_backends(shop: DatabaseShop) -> None:

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.lab.real_lab import CACHE
+from tests.lab.real_lab import CACHE, start_lab
 from thems_jobs.lab.first_day import ANSWERS
 from thems_jobs.lab.layout import LabLayout
 
@@ -53,15 +53,10 @@ class Terminal:
 
 @contextmanager
 def empty_cluster(folder: Path, storage: str) -> Iterator[Terminal]:
-    terminal = Terminal(LabLayout(folder / "lab"))
-    terminal.layout.directory.mkdir()
-    try:
-        terminal.run(f"thems-jobs lab up --empty --nodes 3 --storage {storage}")
-        terminal.run("thems-jobs lab site")
+    with start_lab(folder / "lab", "--empty", "--nodes", "3", "--storage", storage) as layout:
+        (terminal := Terminal(layout)).run("thems-jobs lab site")
         yield terminal
-    finally:
-        terminal.run("thems-jobs lab down")
-    assert not [*terminal.layout.directory.glob("*")], "`lab down` left some of what `init` wrote"
+    assert not [*layout.directory.glob("*")], "`lab down` left some of what `init` wrote"
 
 
 def open_with_all_parts(terminal: Terminal, program: str = "thems-jobs") -> None:

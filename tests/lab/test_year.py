@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.lab.real_lab import connect, run_lab
+from tests.lab.real_lab import connect, start_lab
 from tests.support.sampling import sample
 from thems_jobs.core.record import LIMIT
 from thems_jobs.lab.layout import LabLayout
@@ -53,11 +53,8 @@ class Year:
 
 @pytest.fixture
 def year(tmp_path: Path) -> Iterator[Year]:
-    layout = LabLayout(tmp_path / "lab")
-    up = run_lab("up", "--simulated", "--dir", layout.directory)
-    assert up.returncode == 0, up.stderr
-    yield Year(layout)
-    run_lab("down", "--dir", layout.directory)
+    with start_lab(tmp_path / "lab", "--simulated") as layout:
+        yield Year(layout)
 
 
 def write_calendar(path: Path) -> None:

@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from tests.lab.archiving_shop import ArchivingShop, expect_orders_of, export_orders, pass_a_second
-from tests.lab.monitored_shop import WatchedShop
 from tests.lab.orders import writing
 from tests.lab.stages import restore
 from tests.lab.store_shop import move_backups_to_bucket
@@ -48,8 +47,7 @@ def test_object_storage_and_monitoring_are_added_while_customers_buy(tmp_path: P
         assert not any(shop.ssh(vm, "sudo find /srv/shop/shared/uploads -name 'hat*'") for vm in shop.tier("web"))
         eventually(lambda: path in shop.run("logs", "--json", "hat.png").output, "the request was not logged", 120)
         shop.run("backup", "--yes")
-        alerts = WatchedShop(**vars(shop)).alarms("")
-        assert all("there is no database backup" in alert for alert in alerts), "\n\n".join(alerts)
+        shop.expect_no_ringing_alert(0, but="there is no database backup")
 
 
 @contextmanager
