@@ -18,10 +18,10 @@ import pytest
 
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.fault_matrix import CELLS, CUT_OFF, DISK_FULL, FROZEN, Cell, Outage, Result, shopping, write_row
-from tests.lab.monitored_shop import GRAVE, WatchedShop
+from tests.lab.monitored_shop import WatchedShop
 from tests.lab.orders import find_writer
 from tests.lab.real_lab import run_lab
-from tests.lab.shop import Vm
+from tests.lab.shop import Vm, list_urgent_alerts
 from tests.support.waiting import eventually
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.lab import full_disk
@@ -110,7 +110,8 @@ def find_alert(shop: WatchedShop, vm: Vm, since: float, must_ring: bool) -> tupl
     """Return (Unix time, first line) of the first new alert about this VM or the shop; None if none came."""
     for message in shop.messages:
         for alert in message.text.split("\n\n") if message.at > since else ():
-            counts = (message.rings and alert[:1] in GRAVE) or (not must_ring and "restarted" in alert)
+            rings = message.rings and alert in list_urgent_alerts(message)
+            counts = rings or (not must_ring and "restarted" in alert)
             if counts and "STILL" not in alert and any(text in alert for text in (vm.name, *OF_THE_SHOP)):
                 return message.at, alert.split("\nWhat to do")[0][1:].strip().replace("\n", " ")
     return None
