@@ -106,10 +106,7 @@ def test_two_commands_lead_from_an_empty_cluster_to_a_paid_order(opened: OpenSho
 
 
 def read_host_keys(shop: Shop) -> dict[str, str]:
-    running = [vm for vm in shop.vms() if vm.status == "running"]
-    return {
-        vm.name: shop.client.run_in_guest(f"/nodes/{vm.node}/qemu/{vm.vmid}", ["cat", HOST_KEY_PATH]) for vm in running
-    }
+    return {vm.name: shop.run_in_guest(vm, f"cat {HOST_KEY_PATH}") for vm in shop.vms() if vm.status == "running"}
 
 
 def list_opened_by(shop: Shop, key: Path) -> list[str]:

@@ -4,13 +4,14 @@ import itertools
 import os
 import signal
 import subprocess
+import threading
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
-from tests.lab.real_lab import CACHE, connect, lab_command, run_lab
+from tests.lab.real_lab import CACHE, connect, lab_command, run_lab, start_lab
 from tests.support.sampling import sample
 from tests.support.waiting import eventually
 from thems_jobs.lab.cgroups import find_trees
@@ -214,6 +215,19 @@ def test_up_that_is_terminated_takes_down_the_partial_lab(layout: LabLayout) -> 
     assert [path.name for path in layout.directory.iterdir()] == ["lock"]
     assert not (find_trees().unified / layout.group).exists()
     assert_host_is_unchanged(before)
+
+
+@pytest.mark.nightly
+def test_a_test_that_is_interrupted_while_its_lab_starts_leaves_no_lab(layout: LabLayout) -> None:
+    def interrupt() -> None:
+        eventually(lambda: read_process(layout.process), "the lab does not start", within_s=300)
+        os.kill(os.getpid(), signal.SIGINT)
+
+    before = host_state()
+    (interrupter := threading.Thread(target=interrupt, daemon=True)).start()
+    with pytest.raises(KeyboardInterrupt), start_lab(layout.directory):
+        interrupter.join()
+    assert_nothing_is_left(layout, [], set(), set(), before)
 
 
 def test_a_template_build_that_is_killed_leaves_neither_process_nor_mount(layout: LabLayout) -> None:

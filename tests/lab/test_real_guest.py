@@ -60,7 +60,7 @@ def test_a_cloud_image_becomes_a_patched_load_balancer_that_survives_a_power_cut
     eventually(lambda: "Nothing to do" in shop.start("provision", "balancer", "web").wait().said, "not healthy", BOOT_S)
 
     def ask(script: str) -> str:
-        return shop.client.run_in_guest(path, ["sh", "-ec", script]).strip()
+        return shop.run_in_guest(vm, f"set -e; {script}").strip()
 
     assert ask(f"cat {HOST_KEY_PATH}") == host_key.strip()
     assert DNS in ask("resolvectl dns").split()

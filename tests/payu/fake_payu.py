@@ -344,6 +344,7 @@ def payu_server(address: str = "127.0.0.1") -> Iterator[PayU]:
 
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
+        disable_nagle_algorithm = True  # otherwise each body waits 40 ms for a delayed ACK
 
         def _do(self) -> None:
             parts = urlsplit(self.path)

@@ -154,6 +154,7 @@ class Handler(BaseHTTPRequestHandler):
     """One request."""
 
     protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True  # otherwise each body waits 40 ms for a delayed ACK
     jenkins: JenkinsServer
 
     def do_GET(self) -> None:

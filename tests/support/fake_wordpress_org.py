@@ -114,6 +114,7 @@ def wordpress_server() -> Iterator[WordPressServer]:
 
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
+        disable_nagle_algorithm = True  # otherwise each body waits 40 ms for a delayed ACK
 
         def do_GET(self) -> None:
             parts = urlsplit(self.path)
