@@ -3,6 +3,7 @@
 import logging
 import os
 import warnings
+from functools import cache
 from pathlib import Path
 from xml.etree import ElementTree as Xml
 
@@ -34,7 +35,7 @@ def read_defaults(folder: Path) -> dict[str, str]:
     if not path.is_file():
         raise UsageError("config-invalid", str(folder), [f"{path.name} is missing."], REMEDY)
     try:
-        values = _load(path)[1].defaults["global"].params
+        values = _load(path).defaults["global"].params
         return {
             name: str(values[name] or "") for name in ("jenkins-folder", "git-url", "git-branch", "git-credentials")
         }
@@ -75,20 +76,25 @@ def read_definitions(folder: Path, setup: Setup | None = None) -> Definitions:
     return Definitions(root, tuple(sorted(jobs, key=lambda job: job.name)), broken)
 
 
-def _load(*paths: Path) -> tuple[JJBConfig, Roots]:
+@cache
+def _create_registry() -> ModuleRegistry:
+    """Return the library's modules. Loading them for each job would take a third of the rendering time."""
     config = JJBConfig(os.devnull)  # ignore configuration in /etc or in the home directory
     config.validate()
-    roots = Roots(config)
+    return ModuleRegistry(config, [])
+
+
+def _load(*paths: Path) -> Roots:
+    roots = Roots(config := _create_registry().jjb_config)
     load_files(config, roots, list(paths))
-    return config, roots
+    return roots
 
 
 def _render(common: Path, path: Path, setup: Setup) -> Definition:
     """Render the single job that `path` defines, with the defaults in `common`."""
-    config, roots = _load(common, path)
+    roots, registry = _load(common, path), _create_registry()
     if setup.folder_name:
         roots.defaults["global"].params["jenkins-folder"] = setup.folder_name
-    registry = ModuleRegistry(config, [])
     registry.set_macros(roots.macros)
     jobs = roots.generate_jobs()
     if len(jobs) != 1:
