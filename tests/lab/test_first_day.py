@@ -140,6 +140,7 @@ def cut_power(shop: Shop) -> None:
         eventually(partial(has_booted, vm), f"{vm.name} does not boot", 300)
 
 
+@pytest.mark.nightly
 def test_vms_keep_their_identity_through_a_key_rotation_new_dns_settings_and_a_power_cut(
     opened: OpenShop, tmp_path: Path
 ) -> None:

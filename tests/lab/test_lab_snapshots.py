@@ -27,6 +27,7 @@ def find_again(layout: LabLayout, machine: Machine) -> Machine:
     return Machine(Lab(layout, connect(layout)), machine.vmid, machine.name, machine.address)
 
 
+@pytest.mark.nightly
 def test_each_restored_lab_starts_as_the_saved_one_ended(tmp_path: Path, other: LabLayout) -> None:
     snapshot = tmp_path / "snapshot"
     with a_lab(tmp_path / "lab", "--no-templates") as lab:

@@ -178,6 +178,7 @@ def render_web_settings(platform: Platform, folder: Path) -> str:
 
 
 @NEEDS_FUSE
+@pytest.mark.nightly
 def test_an_upload_in_wordpress_reaches_visitors_at_the_edge(external: External, tmp_path: Path) -> None:
     platform = external.load()
     settings = render_web_settings(platform, tmp_path)
