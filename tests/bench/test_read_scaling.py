@@ -233,14 +233,15 @@ def test_no_page_fails_or_waits_long_for_a_reader(site: Site, fault: str, tell: 
     """The same fault hits `on` and `off` at once, so `off` shows the wait that Galera itself causes.
 
     Pages that write wait until a lost member is evicted (evs.suspect_timeout, 5 s), with or without splitting.
+    Both sides have as many sessions, because the slowest page is the one that happens to begin nearest to the fault.
     """
     nodes = site.cluster.nodes
     list(site.visit(site.on, 0).browse())  # a write marks the writer as such
     site.cluster.await_readers(*nodes[1:3])
     with (
         ExitStack() as failing,
-        keep_browsing(3, lambda number: site.visit(site.on, number).browse()) as on,
-        keep_browsing(1, lambda number: site.visit(site.off, number).browse()) as off,
+        keep_browsing(2, lambda number: site.visit(site.on, number).browse()) as on,
+        keep_browsing(2, lambda number: site.visit(site.off, number).browse()) as off,
     ):
         time.sleep(RAMP_S)
         began = time.monotonic()
