@@ -62,7 +62,7 @@ def test_a_crash_is_reported_and_a_planned_restart_is_not(shop: Shop) -> None:
     victim = shop.tier("web")[0]
     forget_reports(shop, victim)
     healer_age = "ps -o etimes= -p $(systemctl show --value --property MainPID thems-heal)"
-    eventually(lambda: int(run(shop, victim, healer_age)) > 80, "thems-heal does not run", within_s=120)
+    eventually(lambda: int(run(shop, victim, healer_age)) > 5, "thems-heal does not run", within_s=60)
     run(shop, victim, "systemctl restart rsyslog; systemctl kill --signal KILL apache2")
     eventually(lambda: "apache2.service exited" in read_reports(shop, victim), "no report", within_s=30)
     assert "rsyslog" not in read_reports(shop, victim)

@@ -14,6 +14,7 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -33,7 +34,9 @@ REPORT_S = 15  # a service that has hung this long is reported, even if it is no
 BUSY_WEIGHT = 0.25  # a service that waits for the CPU or the disk gets four times as long
 MAX_RESTARTS, RESTART_WINDOW_S = 3, 3600
 KEEP_REPORT_S = 600
-SETTLED_S = 60  # a service that exits sooner after its start may only lack its configuration, as on a new VM
+SETTLED_S = 60  # a service that exits before it has run this long may only lack its configuration, as on a new VM
+STARTING_S = 5  # shorter runs do not count towards that
+UNIT_FAILED = "MESSAGE_ID=d9b373ed55a64feb8242e02dbe79a49c"  # systemd's journal entry "Failed with result"
 GREETINGS = {
     "tcp": b"",  # the server speaks first
     "haproxy": b"show info\n",
@@ -72,6 +75,8 @@ class Patient:
         self.settings = settings
         self.restarts: list[int] = []  # the age of each, in seconds
         self.healthy_s = self.restarting_s = 0
+        self.exits: int | None = None  # systemd's NRestarts at the last start
+        self.ran_s = 0  # since it was last started on purpose
         self.reset()
 
     def reset(self) -> None:
@@ -84,6 +89,15 @@ class Patient:
         self.restarts.append(0)
         self.restarting_s = LEAVE_S if self.settings.reloads else STOP_S
         self.reset()
+
+    def count_start(self, exits: int, run_s: int, was_killed: Callable[[], bool]) -> bool:
+        """Return whether a crash ended the last run, which took `run_s`. A start on purpose resets `exits` to 0."""
+        before, self.exits = self.exits, exits
+        if before is None or exits <= before:
+            self.ran_s = 0
+            return False
+        self.ran_s += run_s if run_s >= STARTING_S else 0
+        return not (self.is_hung() or self.settings.exits) and (self.ran_s >= SETTLED_S or was_killed())
 
     def is_hung(self) -> bool:
         is_in_treatment = self.resumed_s > 0 or self.restarting_s > 0
@@ -186,6 +200,16 @@ def read_states(listing: Path) -> set[str]:
     return states
 
 
+def was_killed(unit: str) -> bool:
+    """Return whether a signal has just ended a service. After the restart, only the journal still knows that."""
+    options = ("--since=-1min", "--lines=1", "--output=cat", "--output-fields=UNIT_RESULT")
+    try:
+        done = execute("journalctl", *options, "_PID=1", f"UNIT={unit}", UNIT_FAILED, timeout_s=5)
+    except CommandFailed:
+        return False
+    return done.stdout.strip() in ("signal", "core-dump", "oom-kill")
+
+
 class Service:
     """A watched service. Its probe runs in a thread, because it may hang too."""
 
@@ -195,7 +219,7 @@ class Service:
         self._prober = threading.Thread()
         self._run = 0  # the inode of the control group, which changes with each start
         self._cpu = ""
-        self._run_s = self._crashes = 0  # how long it has run; systemd's count of automatic restarts
+        self._run_s = 0
         self.has_crashed = False  # and that is not reported yet
 
     def sample(self) -> Sample | None:
@@ -219,10 +243,9 @@ class Service:
             return None
 
     def _count_crashes(self) -> None:
-        crashes = int(run_systemctl("show", "--value", "--property=NRestarts", self.unit) or 0)
-        is_expected = self._run_s < SETTLED_S or self.patient.is_hung() or self.patient.settings.exits
-        self.has_crashed = crashes > self._crashes and not is_expected
-        self._run_s, self._crashes = 0, crashes
+        exits = int(run_systemctl("show", "--value", "--property=NRestarts", self.unit) or 0)
+        self.has_crashed = self.patient.count_start(exits, self._run_s, lambda: was_killed(self.unit))
+        self._run_s = 0
 
     def _has_answered(self, cgroup: Path) -> bool:
         probe, hung_s, restart_s, live_link, *_ = self.patient.settings

@@ -88,6 +88,35 @@ def test_restarts_are_limited_to_three_an_hour() -> None:
     }  # fmt: skip
 
 
+def list_crashes(runs_s: list[int], was_killed: bool = False, settings: Settings = PHP) -> list[bool]:
+    """Start a service, and let systemd restart it after each run. Return which of the exits are reported."""
+    patient = Patient(settings)
+    assert not patient.count_start(0, 0, lambda: was_killed)
+    return [patient.count_start(exits, run_s, lambda: was_killed) for exits, run_s in enumerate(runs_s, 1)]
+
+
+def test_a_service_that_crashes_more_often_than_once_a_minute_is_reported() -> None:
+    assert list_crashes([25] * 5) == [False, False, True, True, True]
+    assert list_crashes([3600, 25, 0]) == [True, True, True], "or the alert would end while it still crashes"
+
+
+def test_a_service_that_lacks_its_configuration_is_not_reported() -> None:
+    assert not any(list_crashes([2] * 500))
+
+
+def test_a_service_that_is_killed_right_after_its_start_is_reported() -> None:
+    assert list_crashes([2], was_killed=True) == [True]
+    assert list_crashes([2, 3600], was_killed=True, settings=Settings(exits=True)) == [False, False]
+
+
+def test_a_start_on_purpose_and_a_crash_before_the_start_of_thems_heal_are_not_reported() -> None:
+    patient = Patient(PHP)
+    assert not patient.count_start(3, 0, lambda: True)
+    assert patient.count_start(4, 3600, lambda: False)
+    assert not patient.count_start(0, 3600, lambda: True)
+    assert not patient.count_start(1, 25, lambda: False), "it has a new minute to settle"
+
+
 def list_services(tree: Any) -> Iterator[dict[str, Any]]:
     if isinstance(tree, dict):
         yield from tree.get("base_services", [])
