@@ -75,7 +75,7 @@ class Patient:
         self.settings = settings
         self.restarts: list[int] = []  # the age of each, in seconds
         self.healthy_s = self.restarting_s = 0
-        self.exits: int | None = None  # systemd's NRestarts at the last start
+        self.n_restarts: int | None = None  # systemd's NRestarts at the last start
         self.ran_s = 0  # since it was last started on purpose
         self.reset()
 
@@ -90,10 +90,10 @@ class Patient:
         self.restarting_s = LEAVE_S if self.settings.reloads else STOP_S
         self.reset()
 
-    def count_start(self, exits: int, run_s: int, was_killed: Callable[[], bool]) -> bool:
-        """Return whether a crash ended the last run, which took `run_s`. A start on purpose resets `exits` to 0."""
-        before, self.exits = self.exits, exits
-        if before is None or exits <= before:
+    def count_start(self, n_restarts: int, run_s: int, was_killed: Callable[[], bool]) -> bool:
+        """Return whether a crash ended the last run, which took `run_s`. A start on purpose resets NRestarts."""
+        before, self.n_restarts = self.n_restarts, n_restarts
+        if before is None or n_restarts <= before:
             self.ran_s = 0
             return False
         self.ran_s += run_s if run_s >= STARTING_S else 0
@@ -243,8 +243,8 @@ class Service:
             return None
 
     def _count_crashes(self) -> None:
-        exits = int(run_systemctl("show", "--value", "--property=NRestarts", self.unit) or 0)
-        self.has_crashed = self.patient.count_start(exits, self._run_s, lambda: was_killed(self.unit))
+        n_restarts = int(run_systemctl("show", "--value", "--property=NRestarts", self.unit) or 0)
+        self.has_crashed = self.patient.count_start(n_restarts, self._run_s, lambda: was_killed(self.unit))
         self._run_s = 0
 
     def _has_answered(self, cgroup: Path) -> bool:

@@ -92,7 +92,7 @@ def list_crashes(runs_s: list[int], was_killed: bool = False, settings: Settings
     """Start a service, and let systemd restart it after each run. Return which of the exits are reported."""
     patient = Patient(settings)
     assert not patient.count_start(0, 0, lambda: was_killed)
-    return [patient.count_start(exits, run_s, lambda: was_killed) for exits, run_s in enumerate(runs_s, 1)]
+    return [patient.count_start(number, run_s, lambda: was_killed) for number, run_s in enumerate(runs_s, 1)]
 
 
 def test_a_service_that_crashes_more_often_than_once_a_minute_is_reported() -> None:
