@@ -18,6 +18,7 @@ from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 from thems_jobs.lab.layout import LabLayout
 
 BASE_VMID = 4999  # the template of these tests
+COMMAND_S = 3600  # `up` with everything on, or the build of all Go programs, on two busy cores
 # Shared with earlier runs, because building it takes a minute.
 CACHE = Path(os.environ.get("THEMS_LAB_CACHE", CHECKOUT / ".cache" / "lab"))
 
@@ -29,7 +30,7 @@ def lab_command(*arguments: str | Path) -> list[str]:
 
 def run_lab(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
     """Run `thems-jobs lab ...` and capture its output."""
-    return subprocess.run(lab_command(*arguments), capture_output=True, text=True, check=False, timeout=600)
+    return subprocess.run(lab_command(*arguments), capture_output=True, text=True, check=False, timeout=COMMAND_S)
 
 
 @dataclass

@@ -11,11 +11,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.lab.real_lab import CACHE, start_lab
+from tests.lab.real_lab import CACHE, COMMAND_S, start_lab
 from thems_jobs.lab.first_day import ANSWERS
 from thems_jobs.lab.layout import LabLayout
-
-COMMAND_S = 3600  # `up` with everything on, or the build of all Go programs, on two busy cores
 
 
 @dataclass
