@@ -10,6 +10,7 @@ import sys
 import threading
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, Protocol
 from urllib.parse import parse_qs, urlsplit
@@ -40,6 +41,7 @@ class WebMachine:
         self.name = name
         self.asked = 0
         self.slow = 0  # slow requests in progress
+        self._held = threading.Lock()
         machine = self
 
         class Answer(http.server.BaseHTTPRequestHandler):
@@ -52,7 +54,8 @@ class WebMachine:
                 if url.path == "/slow":
                     machine.slow += 1
                     time.sleep(float(parse_qs(url.query)["seconds"][0]))
-                    machine.slow -= 1
+                    with machine._held:
+                        machine.slow -= 1
                 body = {"/headers": str(self.headers), "/long": "x" * 200_000}.get(url.path, machine.name).encode()
                 self.send_response({"/broken": 500, "/missing": 404}.get(url.path, self.status()))
                 self.send_header("Content-Type", "image/png" if url.path == "/picture" else "text/html")
@@ -92,6 +95,10 @@ class WebMachine:
         self._server = Server(("127.0.0.1", 0), Answer)
         self.address = f"127.0.0.1:{self._server.server_port}"
         threading.Thread(target=self._server.serve_forever, daemon=True).start()
+
+    def hold_slow_requests(self) -> AbstractContextManager[bool]:
+        """Return a context in which no slow request ends, however long a busy host takes for the test's steps."""
+        return self._held
 
     def close(self) -> None:
         self._server.shutdown()

@@ -169,14 +169,15 @@ def test_draining_under_load_cuts_no_request(balancer: BalancerLab, web: dict[st
     assert (visits.failures, visits.closed) == ([], 0)
 
 
-@pytest.mark.load_sensitive(reason="the backend must be removed while a 4 s request is still running")
 def test_a_backend_removed_while_in_use_finishes_its_requests_first(
     balancer: BalancerLab, web: dict[str, WebMachine]
 ) -> None:
     balancer.put_up(table(web, web_1=100))
-    with visitors("127.0.0.1", balancer.port, 1, slow_every=1, slow_page="/slow?seconds=4") as visits:
-        eventually(lambda: balancer.show()["servers"]["web-1"]["connections"] == 1, "no request", within_s=10)
-        shown = balancer.apply(table(web, web_2=100))
+    with visitors("127.0.0.1", balancer.port, 1, slow_every=1, slow_page="/slow?seconds=0.2") as visits:
+        with web["web-1"].hold_slow_requests():
+            eventually(lambda: web["web-1"].slow, "no request", within_s=10)
+            shown = balancer.apply(table(web, web_2=100))
+            eventually(lambda: balancer.show()["servers"]["web-2"]["state"] == "up", "web-2 stays down", within_s=30)
         assert shown["servers"]["web-1"]["connections"] == 1
         assert shown["servers"]["web-1"]["weight"] == 0
         assert shown["servers"]["web-2"]["state"] == "down"  # no traffic before its first health check
@@ -186,21 +187,21 @@ def test_a_backend_removed_while_in_use_finishes_its_requests_first(
     assert list(balancer.apply(table(web, web_2=100))["servers"]) == ["web-2"]
 
 
-@pytest.mark.load_sensitive(reason="HAProxy must reload while a 12 s request is still running")
 def test_a_reload_while_draining_loses_neither_requests_nor_state(
     balancer: BalancerLab, web: dict[str, WebMachine]
 ) -> None:
     balancer.put_up(table(web, web_1=100, web_2=100, web_3=100))
-    with visitors("127.0.0.1", balancer.port, 12, slow_every=3, slow_page="/slow?seconds=12") as visits:
-        eventually(lambda: web["web-1"].slow, "no slow page", within_s=20)
-        balancer.apply(table(web, web_1=0, web_2=100, web_3=100))
-        balancer.reload()
-        shown = eventually(
-            lambda: (s := balancer.show())["old_workers_connections"] and s, "no old worker seen", within_s=10
-        )
-        assert shown["servers"]["web-1"]["connections"] >= 1  # still known, though the new worker has none
-        # A backend that is drained right after a reload gets no more requests from the old worker either.
-        balancer.apply(table(web, web_1=0, web_2=0, web_3=100))
+    with visitors("127.0.0.1", balancer.port, 12, slow_every=3, slow_page="/slow?seconds=0.2") as visits:
+        with web["web-1"].hold_slow_requests():
+            eventually(lambda: web["web-1"].slow, "no slow page", within_s=20)
+            balancer.apply(table(web, web_1=0, web_2=100, web_3=100))
+            balancer.reload()
+            shown = eventually(
+                lambda: (s := balancer.show())["old_workers_connections"] and s, "no old worker seen", within_s=10
+            )
+            assert shown["servers"]["web-1"]["connections"] >= 1  # still known, though the new worker has none
+            # A backend that is drained right after a reload gets no more requests from the old worker either.
+            balancer.apply(table(web, web_1=0, web_2=0, web_3=100))
         eventually(
             lambda: all(balancer.show()["servers"][name]["connections"] == 0 for name in ("web-1", "web-2")),
             "requests stay in flight", within_s=30,
