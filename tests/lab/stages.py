@@ -1,6 +1,6 @@
 """The platforms that lab tests start from: what `init` writes, provisioned up to a stage.
 
-A stage is built once for each day and state of the source, and cached as a snapshot of the lab. Each restore takes
+A stage is built once for each state of the source, and cached for a day as a snapshot of the lab. Each restore takes
 seconds and gives a lab of its own, so a test may break it and need not clean up.
 """
 
@@ -13,7 +13,6 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from functools import cache
 from pathlib import Path
 
@@ -32,6 +31,7 @@ from thems_jobs.lab.layout import LabLayout
 
 SNAPSHOTS = CACHE / "snapshots"
 SOURCES = ("src", "resources", "tests/lab/stages.py", "tests/lab/terminal.py")
+MAX_AGE_HOURS = 24  # a snapshot's backups and templates age, until alerts ring for them
 SETTLE_S = 120  # from the boot of the last VM until all health checks pass, on two busy cores
 
 
@@ -151,7 +151,7 @@ def _build(name: str, snapshots: Path) -> None:
 @contextmanager
 def _hold_snapshots() -> Iterator[Path]:
     """Yield the directory of the current snapshots. Delete the others, unless a test still uses them."""
-    current = SNAPSHOTS / _identify_source()
+    current = find_snapshots(SNAPSHOTS, _identify_source(), time.time())
     SNAPSHOTS.mkdir(parents=True, exist_ok=True)
     with current.with_suffix(".lock").open("w") as held:
         fcntl.flock(held, fcntl.LOCK_SH)
@@ -163,10 +163,16 @@ def _hold_snapshots() -> Iterator[Path]:
         yield current
 
 
+def find_snapshots(parent: Path, source: str, now: float) -> Path:
+    """Return the directory for the snapshots of a source: a recent one, or else a new one. `now` is Unix time."""
+    folders = [parent / f"{source}-{int(now // 3600) - age}" for age in range(MAX_AGE_HOURS)]
+    return next(filter(Path.is_dir, folders), folders[0])
+
+
 @cache
 def _identify_source() -> str:
-    """Return a digest of all that decides what a stage is. It has the date, because backups and templates age."""
-    digest = hashlib.sha256(f"{datetime.now(UTC).date()} {percona.IS_SELECTED} {proxysql.PACKAGE}".encode())
+    """Return a digest of all that decides what a stage is."""
+    digest = hashlib.sha256(f"{percona.IS_SELECTED} {proxysql.PACKAGE}".encode())
     for source in (CHECKOUT / name for name in SOURCES):
         for file in sorted(filter(Path.is_file, (source, *source.rglob("*")))):
             if "__pycache__" not in file.parts:

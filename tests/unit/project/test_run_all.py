@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.lab.stages import find_snapshots
 from tests.support import woocommerce
 from tests.support.sandbox import CHECKOUT
 from tests.support.shards import EXTERNAL, SPLITS, list_shards
@@ -111,3 +112,11 @@ def test_without_woocommerce_the_run_is_incomplete(project: Project) -> None:
     for name in woocommerce.COMPONENTS:
         (folder / name).mkdir()
     assert "Passed: 2 passed" in project.run(0, releases=folder)
+
+
+def test_snapshots_outlast_midnight_but_not_a_day_or_a_change(tmp_path: Path) -> None:
+    hour_s, midnight = 3600, 20_000 * 86_400
+    (built := find_snapshots(tmp_path, "source", midnight - hour_s)).mkdir()
+    assert find_snapshots(tmp_path, "source", midnight + hour_s) == built
+    assert find_snapshots(tmp_path, "source", midnight + 23 * hour_s) != built
+    assert find_snapshots(tmp_path, "changed", midnight - hour_s) != built
