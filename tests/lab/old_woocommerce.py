@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 import pytest
 import requests
@@ -17,8 +18,9 @@ import yaml
 
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.orders import connect
-from tests.lab.real_lab import run_lab
+from tests.lab.real_lab import relaying, run_lab
 from tests.lab.wordpress_shop import picture
+from tests.support.lab_api import make_certificates
 from tests.support.old_site import ODD_TABLES, PREFIX, OldSite, build_ssh_command, run_old_site
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
@@ -77,15 +79,25 @@ def run_old_woocommerce(home: Path, netns: Path, flavour: str, has_hpos: bool) -
                 os.killpg(server.pid, signal.SIGKILL)
 
 
-def place_order(url: str, host: str = "") -> int:
+@contextmanager
+def serving_https(site: OldSite, netns: Path, url: str) -> Iterator[None]:
+    """Move the shop to `url`, behind a TLS proxy. In `netns`, a name below .localhost leads there, as old DNS would."""
+    folder, config = make_certificates(site.root.parent), site.root / "wp-config.php"
+    config.write_text(config.read_text().replace("<?php", "<?php $_SERVER['HTTPS'] = 'on';"))
+    site.run_sql(f"UPDATE {PREFIX}options SET option_value = '{url}' WHERE option_name IN ('home', 'siteurl')")
+    listen = f"OPENSSL-LISTEN:{urlsplit(url).port},bind=127.0.0.1,verify=0,cert={folder}/api.pem,key={folder}/api.key"
+    with relaying(netns, listen, urlsplit(site.url).netloc):
+        yield
+
+
+def place_order(url: str, browser: requests.Session | None = None) -> int:
     """Order through the Store API. Return the order's ID, or 0 if it was not acknowledged."""
     paid: dict[str, Any] = {
         "billing_address": TEST_CUSTOMER,
         "shipping_address": TEST_CUSTOMER,
         "payment_method": "cod",
     }
-    with requests.Session() as session, suppress(requests.RequestException, LookupError):
-        session.headers.update({"Host": host} if host else {})
+    with browser or requests.Session() as session, suppress(requests.RequestException, LookupError):
         product = session.get(f"{url}{STORE}/products", timeout=60).json()[0]["id"]
         cart = session.get(f"{url}{STORE}/cart", timeout=60).headers
         session.headers.update({"Nonce": cart["Nonce"], "Cart-Token": cart["Cart-Token"]})

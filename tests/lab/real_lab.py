@@ -33,6 +33,17 @@ def run_lab(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
     return subprocess.run(lab_command(*arguments), capture_output=True, text=True, check=False, timeout=COMMAND_S)
 
 
+@contextmanager
+def relaying(netns: Path, listen: str, target: str) -> Iterator[None]:
+    """Relay connections in a lab's network from a listening address of socat(1) to `target`, which is HOST:PORT."""
+    command = ["nsenter", f"--net={netns}", "socat", f"{listen},fork,reuseaddr,backlog=64", f"TCP:{target}"]
+    with subprocess.Popen(command, stderr=subprocess.DEVNULL) as relay:
+        try:
+            yield
+        finally:
+            relay.terminate()
+
+
 @dataclass
 class Machine:
     """A VM created by a test."""

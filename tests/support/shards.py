@@ -16,7 +16,7 @@ SPLITS = {
     "lab/test_minio.py": 4, "lab/test_monitoring.py": 3, "lab/test_store.py": 7,
     "lab/database/test_added_parts.py": 2, "lab/database/test_database_upgrade.py": 2,
     "lab/database/test_point_in_time.py": 6, "lab/database/test_secret_rotation.py": 3,
-    "lab/database/test_wordpress_faults.py": 4,
+    "lab/database/test_wordpress_faults.py": 4, "lab/database/test_import.py": 3,
 }  # fmt: skip
 # They run against MinIO, and again against SeaweedFS.
 S3_TESTS = (

@@ -35,6 +35,7 @@ from thems_jobs.ops.importing.load import load_dump
 from thems_jobs.ops.importing.source import Source, survey_server
 from thems_jobs.ops.importing.staging import compare_shops
 from thems_jobs.ops.importing.sync import DatabaseSync, await_requests
+from thems_jobs.ops.inventory.disk_usage import list_full_disks
 from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.perform import guard_by_lease, perform
 from thems_jobs.ops.roles.web import observe_releases
@@ -43,6 +44,7 @@ from thems_jobs.ops.shop.staging import StagingEnvironment
 
 OLD_REQUESTS_S, NEW_REQUESTS_S = 120.0, 10.0  # for requests in flight; ProxySQL's pooled sessions never end
 UPLOAD_S = 1800.0
+DISK_CHECK_S = 10.0  # a disk that counts as full has 5 % left, which must last until the next check
 PLANS = {"copy": planner.plan_copy, "cut-over": planner.plan_cut_over, "rollback": planner.plan_rollback}
 STILL_CLOSED = "The old shop is closed: run this again, or reopen it with thems-jobs import rollback."
 LATE_WRITES = (
@@ -91,6 +93,7 @@ class _Import:
     clients: Clients
     goal: Goal
     cancelled: threading.Event = field(default_factory=threading.Event)
+    disks_checked_at: float = 0.0
 
     def observe(self, platform: Platform, clients: Clients, previous: Facts | None, scope: RefreshScope) -> Facts:
         facts, is_full = observe(platform, clients, previous, scope), previous is None or scope.full
@@ -170,23 +173,38 @@ class _Import:
         """Bring the tables and uploads up to date. Return what was done, and warnings."""
         source, shop = self.parameters.source, self.platform.shop
         assert source and shop  # noqa: S101, PT018 - only a server is synchronized after `copy`
+
+        def on_progress(text: str) -> None:
+            self._report(text)
+            self._expect_free_space(facts)
+
         if source.dump:
-            warnings = load_dump(database, source.dump, source.old, shop.url, self._report)
+            warnings = load_dump(database, source.dump, source.old, shop.url, on_progress)
             done = f"{format_count(len(source.old.schema.tables), 'table')} loaded"
         else:
-            sync = self._create_sync(database)
+            sync = self._create_sync(database, on_progress)
             sync.run(is_final)
             done, warnings = f"{sync.copied:,} rows copied, {sync.verified:,} equal by checksum", sync.warnings
         web = deploy.list_machines_with_release(self.platform, facts, self.goal.closed)[0]
         write = partial(self._write_uploads, web.name, web.address)
-        count = uploads.sync_uploads(source.files, Checkpoints(database), write, self._report)
+        count = uploads.sync_uploads(source.files, Checkpoints(database), write, on_progress)
         warnings += [] if is_final else uploads.check_media_library(database, source.old.prefix)
         return f"{done}; {format_count(count, 'upload')} copied", tuple(dict.fromkeys(warnings))
 
-    def _create_sync(self, database: ShopDatabase) -> DatabaseSync:
+    def _expect_free_space(self, facts: Facts) -> None:
+        """Raise StepFailed before a disk is full. Each Galera member gets every row, so all would stop together."""
+        if self.clients.clock.now() < self.disks_checked_at + DISK_CHECK_S:
+            return
+        tiers = [name for name, tier in self.platform.tiers.items() if tier.role in ("database", "store")]
+        if full := list_full_disks(self.clients, [vm for tier in tiers for vm in facts.list_machines(tier)]):
+            remedy = "Raise the tier's disk_gib, and replace its VMs. Then run the same command again."
+            raise StepFailed("the copy", f"{'. '.join(full)}.", remedy, "disk-full")
+        self.disks_checked_at = self.clients.clock.now()
+
+    def _create_sync(self, database: ShopDatabase, on_progress: Callable[[str], None]) -> DatabaseSync:
         server, shop = self.parameters.server, self.platform.shop
         assert server and shop  # noqa: S101, PT018 - see the callers
-        return DatabaseSync(server, database, survey_server(server), shop.url, self._report)
+        return DatabaseSync(server, database, survey_server(server), shop.url, on_progress)
 
     def _write_uploads(self, name: str, address: str, command: str, given: str | IO[bytes]) -> None:
         script = f"mountpoint {uploads.STORE} >&2 && cd {uploads.STORE} && {command}"
@@ -237,7 +255,7 @@ class _Import:
         with self._connect() as database:
             try:
                 if self.parameters.server and Checkpoints(database).exists():
-                    changed = self._create_sync(database).list_changed_tables()
+                    changed = self._create_sync(database, self._report).list_changed_tables()
                     warnings += [LATE_WRITES.format(", ".join(changed))] if changed else []
             except Unreachable as error:
                 warnings.append(f"The old database was not checked for late writes: {error.detail}")

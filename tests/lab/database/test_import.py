@@ -1,11 +1,16 @@
 """docs/how-to/import-a-shop.md on lab VMs: the released WooCommerce moves in while customers buy."""
 
+import os
+import subprocess
+import zlib
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from itertools import islice
 from pathlib import Path
-from urllib.parse import urlsplit
 
 import pytest
 
+from tests.lab.database_shop import DatabaseShop
 from tests.lab.old_woocommerce import (
     DOWNLOAD,
     PICTURE,
@@ -14,17 +19,27 @@ from tests.lab.old_woocommerce import (
     place_order,
     run_old_woocommerce,
     run_php,
+    serving_https,
 )  # fmt: skip
-from tests.lab.shop import Run, kill_in_turn
+from tests.lab.shop import Run, Vm, kill_in_turn
 from tests.lab.stages import restore
+from tests.lab.terminal import Terminal
 from tests.lab.wordpress_shop import Browser, picture
 from tests.support.old_site import PREFIX, OldSite
+from tests.support.waiting import eventually
 from thems_jobs.netns import use_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3000), pytest.mark.woocommerce]
 
 STOCK = f"SELECT post_id, meta_value FROM {{}}{PREFIX}postmeta WHERE meta_key = '_stock' ORDER BY 1"
 SALT = "echo md5(wp_salt('logged_in'));"
+FILM, FILM_MIB = "/wp-content/uploads/woocommerce_uploads/show.mp4", 1024
+# Prints a buyer's download link.
+SELL_FILM = f"""$film = new WC_Product_Simple(); $film->set_name('The show'); $film->set_downloadable(true);
+update_option('wc_downloads_approved_directories_mode', 'disabled'); $film->set_catalog_visibility('hidden');
+$film->set_date_created('2019-01-01'); $film->set_downloads([['name' => 'Film', 'file' => home_url('{FILM}')]]);
+$film->save(); $order = wc_create_order(); $order->add_product($film); $order->set_billing_email('ada@example.com');
+$order->update_status('completed'); echo wc_get_order($order->get_id())->get_downloadable_items()[0]['download_url'];"""
 
 
 @pytest.fixture
@@ -93,7 +108,7 @@ def test_a_running_shop_moves_in_over_ssh_and_back_and_in_again(new: NewShop, tm
         assert len(orders) > before
         expect_moved(old, new, orders, "wc_orders")
 
-        assert place_order(Browser(new).computer, urlsplit(layout.shop).netloc) > max(orders)
+        assert place_order(layout.shop_on_host, Browser(new)) > max(orders)
         for command in (("rollback",), ("copy", old.address)):
             said = new.run("import", *command, "--yes", exit_code=4).said
             assert ("import-has-orders" in said, "To continue" in said) == (True, False)
@@ -114,3 +129,65 @@ def test_a_closed_shop_moves_in_from_files(new: NewShop, tmp_path: Path) -> None
         assert "Nothing to do" in new.run("import", "copy", *sources, "--yes").said
         assert "is open, with 5 orders" in new.run("import", "cut-over", "--yes").said
         expect_moved(old, new, orders, "posts")
+
+
+@contextmanager
+def nearly_full(new: NewShop, vm: Vm) -> Iterator[None]:
+    """Leave 3 % of a VM's disk free during the block."""
+    Terminal(new.layout).run(f"thems-jobs lab fault full-disk {vm.name} --prepare")
+    new.run_in_guest(vm, "set -- $(df -B1 --output=avail,size / | tail -1); fallocate -l $(($1 - $2 / 33)) /filler")
+    yield
+    new.run_in_guest(vm, "rm /filler")
+
+
+def write_film(old: OldSite) -> int:
+    """Write a large download, and return its CRC-32."""
+    checksum = 0
+    with (old.root / FILM[1:]).open("wb") as file:
+        for _ in range(FILM_MIB):
+            file.write(piece := os.urandom(2**20))
+            checksum = zlib.crc32(piece, checksum)
+    return checksum
+
+
+def download_with_a_break(new: NewShop, link: str) -> int:
+    """Hang up after the first third, and resume. Return the file's CRC-32."""
+    url, checksum, third = link.replace(new.layout.shop, new.layout.shop_on_host), 0, FILM_MIB // 3
+    for headers, count, status in (({}, third, 200), ({"Range": f"bytes={third * 2**20}-"}, None, 206)):
+        with Browser(new).get(url, headers=headers, stream=True, timeout=60) as response:
+            assert response.status_code == status
+            for piece in islice(response.iter_content(2**20), count):
+                checksum = zlib.crc32(piece, checksum)
+    return checksum
+
+
+def test_a_shop_keeps_its_domain_and_its_download_links_with_everything_on(
+    full_shop: DatabaseShop, tmp_path: Path
+) -> None:
+    """It meets full disks during the copy, and a session that does not end during the cut-over."""
+    new, layout, orders = NewShop(**vars(full_shop)), full_shop.layout, list[int]()
+    with (
+        run_old_woocommerce(tmp_path, layout.netns, "mariadb", has_hpos=True) as old,
+        serving_https(old, layout.netns, layout.shop),
+    ):
+        checksum, link = write_film(old), run_php(old, SELL_FILM)
+        new.convert(tmp_path / "site", old.address)
+        full = [new.tier(tier)[-1] for tier in ("db", "store")]
+        with nearly_full(new, full[0]), nearly_full(new, full[1]):
+            eventually(lambda: not new.start("galera-health").wait().code, "the member does not rejoin", 120)
+            message = new.run("import", "copy", old.address, "--yes", exit_code=6).report["message"]
+        assert all(f"{vm.name}: / has" in message for vm in full), message
+        print(new.run("import", "copy", old.address, "--yes"))
+
+        report = [*old.client, "-uold", "-pit's old", "old", "--execute", "SELECT SLEEP(3000)"]
+        with buying(old, layout.netns, orders), subprocess.Popen(report) as busy:
+            try:
+                said = " ".join(new.run("import", "cut-over", "--yes", exit_code=6).said.split())
+            finally:
+                busy.kill()
+        assert ("1 busy session" in said, "The old shop is closed" in said) == (True, True), said
+        assert Browser(new).visit("GET", "/").status_code == 503
+        assert "Redirect" not in new.run("import", "cut-over", "--yes").said
+        expect_moved(old, new, orders, "wc_orders")
+    assert download_with_a_break(new, link) == checksum
+    assert place_order(layout.shop_on_host, Browser(new)) > max(orders)

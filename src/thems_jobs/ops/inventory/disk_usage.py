@@ -1,11 +1,13 @@
 """Disk space forecasts for the VMs, the control node, Proxmox storages and the backup storage."""
 
 import shutil
+from collections.abc import Iterable
 from pathlib import Path
 
 from thems_jobs.core import humanize
 from thems_jobs.core.facts import Facts, Machine, Storage
 from thems_jobs.core.machines.disk_usage import (
+    NEARLY_FULL,
     DiskSample,
     describe_filling_disks,
     find_early_warnings,
@@ -26,16 +28,7 @@ def list_disk_warnings(platform: Platform, clients: Clients, facts: Facts) -> li
 
 def find_disk_warnings(platform: Platform, clients: Clients, facts: Facts) -> dict[str, str | None]:
     """Return those warnings by subject, and None for each place that did not respond. VMs are queried in parallel."""
-
-    def query(machine: Machine) -> dict[str, str] | None:
-        try:
-            text = clients.ssh.run(machine.address, [PROGRAM], "", TIMEOUT_S).output
-        except ThemsError:  # `status` reports unreachable VMs
-            return None
-        return find_early_warnings(text, clients.clock.now()) if parse_disk_samples(text) else None
-
-    machines = [machine for machine in facts.machines.values() if machine.ssh_open and machine.host_key]
-    places = dict(zip((m.name for m in machines), clients.clock.map_parallel(query, machines), strict=True))
+    places = _query_machines(clients, facts.machines.values())
     histories = _storages(platform, clients, facts)
     places["Proxmox"] = describe_filling_disks(sample for history in histories for sample in history)
     places["control node"] = describe_filling_disks(_control_node_disks(platform, facts))
@@ -45,6 +38,26 @@ def find_disk_warnings(platform: Platform, clients: Clients, facts: Facts) -> di
     if not histories or not all(histories) or facts.unreachable_vms:
         found["Proxmox"] = None
     return {**found, "backups": _backups(clients)}
+
+
+def list_full_disks(clients: Clients, machines: Iterable[Machine]) -> list[str]:
+    """Return a warning for each disk of these VMs that is nearly full. VMs that do not respond are left out."""
+    found = _query_machines(clients, machines).items()
+    return [f"{name}: {text}" for name, texts in found for text in (texts or {}).values() if NEARLY_FULL in text]
+
+
+def _query_machines(clients: Clients, machines: Iterable[Machine]) -> dict[str, dict[str, str] | None]:
+    """Return {subject: warning} by VM name; None if the VM did not respond."""
+
+    def query(machine: Machine) -> dict[str, str] | None:
+        try:
+            text = clients.ssh.run(machine.address, [PROGRAM], "", TIMEOUT_S).output
+        except ThemsError:  # `status` reports unreachable VMs
+            return None
+        return find_early_warnings(text, clients.clock.now()) if parse_disk_samples(text) else None
+
+    asked = [machine for machine in machines if machine.ssh_open and machine.host_key]
+    return dict(zip((machine.name for machine in asked), clients.clock.map_parallel(query, asked), strict=True))
 
 
 def _storages(platform: Platform, clients: Clients, facts: Facts) -> list[tuple[DiskSample, ...]]:
