@@ -154,9 +154,9 @@ def _lab(directory: Path, port: int, ports: dict[str, int], hypervisor: FakeHype
     return Lab(directory, port, ports, hypervisor, root, user, secret)
 
 
-def make_certificates(directory: Path) -> Path:
-    """Make a CA and a certificate for 127.0.0.1."""
-    config = "subjectAltName=IP:127.0.0.1,DNS:localhost"
+def make_certificates(directory: Path, address: str = "127.0.0.1") -> Path:
+    """Make a CA and a certificate for an IP address."""
+    config = f"subjectAltName=IP:{address},DNS:localhost"
     ca = ["-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "400"]
     commands = [
         ["openssl", "req", *ca, "-keyout", "ca.key", "-out", "ca.pem", "-subj", "/CN=lab CA",

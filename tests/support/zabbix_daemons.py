@@ -14,6 +14,7 @@ from tests.support.ports import free_port
 from tests.support.waiting import eventually
 from tests.support.zabbix_server import CACHE, RELEASE, SUITE, Zabbix
 from thems_jobs.lab.template import list_debian_sources
+from thems_jobs.netns import use_host_network
 
 SERVER = {
     "DBName": "zabbix", "DBUser": "root", "ListenIP": "127.0.0.1", "CacheUpdateFrequency": 1, "StartPollers": 1,
@@ -66,7 +67,7 @@ def _prepared() -> Path:
     """Return the folder with both programs and all their dependencies unpacked. Create it on first use."""
     ready, new = CACHE / "daemons", CACHE / "new-daemons"
     CACHE.mkdir(parents=True, exist_ok=True)
-    with (CACHE / "daemons.lock").open("w") as lock:
+    with (CACHE / "daemons.lock").open("w") as lock, use_host_network():  # a lab's network has no internet
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not ready.exists():
             shutil.rmtree(new, ignore_errors=True)

@@ -6,7 +6,7 @@ import shutil
 import signal
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -18,6 +18,7 @@ from tests.support.mariadb_install import INSTALL_OPTIONS
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
 from thems_jobs.lab.template import list_debian_sources
+from thems_jobs.netns import use_host_network
 
 CACHE = Path(__file__).parents[2] / ".cache" / "zabbix"
 PACKAGES = ("zabbix-frontend-php", "zabbix-server-mysql")  # the latter for the database's schema
@@ -31,6 +32,7 @@ FAST = {  # durability is not needed
 }  # fmt: skip
 USER = ["--user=root"] if os.getuid() == 0 else []  # pytest's folders are closed to all other accounts
 WARNING, AVERAGE, HIGH, DISASTER = 2, 3, 4, 5
+ADMIN_ROLE, READ, READ_WRITE = 2, 2, 3
 
 
 class Trouble(NamedTuple):
@@ -102,8 +104,35 @@ class Zabbix:
         """Return an API token with only the permissions that the Telegram notifier needs."""
         rules = {"api.access": 1, "api.mode": 1, "api": ["event.acknowledge", "event.get", "hanode.get"]}
         (role,) = self.ask("role.create", name="sender", type=3, rules=rules)["roleids"]
-        (user,) = self.ask("user.create", username="sender", roleid=role, passwd="a-Long-1-word")["userids"]
-        (made,) = self.ask("token.create", name="reader", userid=user)["tokenids"]
+        return self._create_account("sender", roleid=role)
+
+    def create_admin(
+        self, name: str, hosts: Sequence[str] = (), templates: Sequence[str] = (), readable: Sequence[str] = ()
+    ) -> str:
+        """Return the token of an Admin with these host and template groups, which are created if necessary."""
+
+        def grant(kind: str, group: str, permission: int) -> dict[str, object]:
+            known = [one["groupid"] for one in self.ask(f"{kind}group.get", filter={"name": group})]
+            return {
+                "id": (known or self.ask(f"{kind}group.create", name=group)["groupids"])[0],
+                "permission": permission,
+            }
+
+        of_hosts = [grant("host", group, READ_WRITE) for group in hosts]
+        of_templates = [grant("template", group, READ_WRITE) for group in templates]
+        of_templates += [grant("template", group, READ) for group in readable]
+        created = self.ask("usergroup.create", name=name, hostgroup_rights=of_hosts, templategroup_rights=of_templates)
+        return self._create_account(name, roleid=ADMIN_ROLE, usrgrps=[{"usrgrpid": created["usrgrpids"][0]}])
+
+    def create_shop_admin(self, tiers: Iterable[str]) -> str:
+        """Return the token of the account that docs/how-to/monitoring.md describes."""
+        hosts = ["shop", "shop/planned work", *(f"shop/{tier}" for tier in tiers)]
+        stock = [f"Templates/{name}" for name in ("Applications", "Databases", "Operating systems")]
+        return self.create_admin("shop", hosts, ["Templates/thems-jobs"], stock)
+
+    def _create_account(self, name: str, **settings: object) -> str:
+        (user,) = self.ask("user.create", username=name, passwd="a-Long-1-word", **settings)["userids"]
+        (made,) = self.ask("token.create", name=name, userid=user)["tokenids"]
         token: str = self.ask("token.generate", made)[0]["token"]
         return token
 
@@ -198,7 +227,7 @@ def _prepared() -> Path:
     """Return the folder with the Zabbix frontend and an initialized database. Create it on first use."""
     ready = CACHE / "ready"
     CACHE.mkdir(parents=True, exist_ok=True)
-    with (CACHE / "lock").open("w") as lock:
+    with (CACHE / "lock").open("w") as lock, use_host_network():  # a lab's network has no internet
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not ready.exists():
             if missing := [name for name in ("php", "mariadbd", "apt-get", "dpkg-deb") if not shutil.which(name)]:

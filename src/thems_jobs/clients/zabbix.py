@@ -11,9 +11,9 @@ import os
 import time
 from contextlib import contextmanager
 from http.client import HTTPException
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
-from thems_jobs.core.monitoring.hosts import DIGEST_TAG, OWNER_TAG, Host
+from thems_jobs.core.monitoring.hosts import DIGEST_TAG, MAINTENANCE_GROUP, OWNER_TAG, Host, list_groups
 from thems_jobs.core.monitoring.problems import OpenProblem
 from thems_jobs.errors import StepFailed, Unreachable, expect, parsing_response
 
@@ -28,6 +28,11 @@ AGENT_PORT, AGENT = 10050, 1
 BY_PSK, OPEN = 2, 1  # values of tls_connect and tls_accept
 CLOSE, COMMENT = 1, 4  # actions of event.acknowledge
 TIER, VMID = "tier", "vmid"
+SET_UP_GROUPS = (
+    "Have a Super admin create the groups and grant access: docs/how-to/monitoring.md#existing-zabbix-server"
+)
+
+GroupKind = Literal["host", "template"]
 
 
 class Zabbix:
@@ -91,13 +96,13 @@ class Zabbix:
     def apply_changes(self, platform: str, changes: Changes) -> None:
         """Update, create and then delete hosts, so that monitoring has no gap."""
         hosts = (*changes.create, *changes.change.values())
-        groups = self._groups({group for host in hosts for group in _groups_of(platform, host)})
+        groups = self._ensure_groups("host", list_groups(platform, (host.tier for host in hosts)))
         templates = self._templates({host.template for host in hosts})
 
         def settings(host: DesiredHost) -> dict[str, Any]:
             tags = {OWNER_TAG: platform, DIGEST_TAG: host.digest, TIER: host.tier, VMID: str(host.vmid)}
             return {
-                "groups": [{"groupid": groups[name]} for name in _groups_of(platform, host)],
+                "groups": [{"groupid": groups[name]} for name in list_groups(platform, [host.tier])],
                 "templates": [{"templateid": templates[host.template]}],
                 "tags": [{"tag": tag, "value": value} for tag, value in tags.items()],
                 "macros": [{"macro": macro, "value": value} for macro, value in host.macros.items()],
@@ -116,14 +121,27 @@ class Zabbix:
         if changes.remove:
             self.call("host.delete", [host.id for host in changes.remove])
 
-    def _groups(self, names: set[str]) -> dict[str, str]:
-        """Return host group IDs by name, creating missing groups."""
-        params = {"output": ["groupid", "name"], "filter": {"name": sorted(names)}}
-        known = self._get_rows("hostgroup.get", params, "name", "groupid")
-        found = {group["name"]: group["groupid"] for group in known}
-        if new := sorted(names - found.keys()):
-            with self.calling("hostgroup.create", [{"name": name} for name in new]) as created:
-                found |= zip(new, created["groupids"], strict=True)
+    def count_other_hosts(self, platform: str) -> int:
+        """Return how many monitored hosts the account can see that are not the platform's."""
+        others = [{"tag": OWNER_TAG, "value": platform, "operator": 3}]  # 3: does not equal
+        with self.calling("host.get", {"countOutput": True, "monitored_hosts": True, "tags": others}) as count:
+            return int(count)
+
+    def find_groups(self, kind: GroupKind, names: Collection[str]) -> dict[str, str]:
+        """Return the IDs of those of these groups that the account may write to, by name."""
+        params = {"output": ["groupid", "name"], "filter": {"name": sorted({*names})}, "editable": True}
+        return {one["name"]: one["groupid"] for one in self._get_rows(f"{kind}group.get", params, "name", "groupid")}
+
+    def _ensure_groups(self, kind: GroupKind, names: Collection[str]) -> dict[str, str]:
+        """Return group IDs by name. Create missing groups, which only a Super admin may do."""
+        found = self.find_groups(kind, names)
+        if new := sorted({*names} - found.keys()):
+            try:
+                with self.calling(f"{kind}group.create", [{"name": name} for name in new]) as created:
+                    found |= zip(new, created["groupids"], strict=True)
+            except StepFailed as error:
+                detail = f"the account has no writable {kind} group {', '.join(new)}. {error.detail}"
+                raise StepFailed(self.name, detail, SET_UP_GROUPS) from error
         return found
 
     def _templates(self, names: set[str]) -> dict[str, str]:
@@ -143,14 +161,31 @@ class Zabbix:
         return {template["host"]: template["vendor_version"] for template in known}
 
     def import_templates(self, document: Mapping[str, Any]) -> None:
-        """Import templates from a Zabbix export document, deleting items and triggers that it omits."""
+        """Import templates from a Zabbix export document, deleting items and triggers that it omits.
+
+        Groups and links come first, by their own methods. An import would need a Super admin for the groups, and write
+        access to each linked template: findings/zabbix-import-needs-more-rights.sh.
+        """
+        self._link_templates(document["zabbix_export"]["templates"])
         all_of = {"createMissing": True, "updateExisting": True, "deleteMissing": True}
-        new = {"createMissing": True, "updateExisting": True}
-        rules = {
-            "template_groups": new, "templates": new, "items": all_of, "triggers": all_of, "discoveryRules": all_of,
-            "templateLinkage": {"createMissing": True, "deleteMissing": True},
-        }  # fmt: skip
+        rules = {"templates": {"updateExisting": True}, "items": all_of, "triggers": all_of, "discoveryRules": all_of}
         self.call("configuration.import", {"format": "json", "rules": rules, "source": json.dumps(document)})
+
+    def _link_templates(self, templates: Sequence[Mapping[str, Any]]) -> None:
+        """Give the templates of an export document their groups and linked templates. Create those that are missing."""
+        groups = self._ensure_groups("template", {group["name"] for one in templates for group in one["groups"]})
+        stock = self._templates({linked["name"] for one in templates for linked in one["templates"]})
+        for one in templates:
+            settings = {
+                "host": one["template"],
+                "groups": [{"groupid": groups[group["name"]]} for group in one["groups"]],
+                "templates": [{"templateid": stock[linked["name"]]} for linked in one["templates"]],
+            }
+            identity = {"uuid": one["uuid"]}
+            if known := self._get_rows("template.get", {"output": ["templateid"], "filter": identity}, "templateid"):
+                self.call("template.update", {**settings, **known[0]})
+            else:
+                self.call("template.create", {**settings, **identity})
 
     def disable_triggers(self, template: str, names: Sequence[str]) -> None:
         """Disable these inherited triggers in one template, leaving the linked templates unchanged."""
@@ -219,13 +254,14 @@ class Zabbix:
         empty host group, because Zabbix refuses to delete a maintenance's only host.
         """
         found = self._get_rows("host.get", {"output": ["hostid"], "filter": {"host": list(names)}}, "hostid")
-        group, hosts = f"{platform}/planned work", {host["hostid"] for host in found}
+        group, hosts = f"{platform}/{MAINTENANCE_GROUP}", {host["hostid"] for host in found}
         if not hosts:  # all the VMs are still being created, or are gone
             return ""
         now, end = int(time.time()), int(until)
         period_s = max(end - now + 60, 300)  # Zabbix' minimum; `active_till` ends it earlier
         settings = {
-            "active_since": now - now % 60, "active_till": end, "groups": [{"groupid": self._groups({group})[group]}],
+            "active_since": now - now % 60, "active_till": end,
+            "groups": [{"groupid": self._ensure_groups("host", [group])[group]}],
             "hosts": [{"hostid": host} for host in sorted(hosts)],
             "timeperiods": [{"timeperiod_type": 0, "start_date": now - now % 60, "period": period_s}],
         }  # fmt: skip
@@ -264,10 +300,6 @@ def _host(found: Mapping[str, Any]) -> Host:
     vmid = int(number) if number.isdigit() else 0
     hostid, name = expect(found["hostid"], str), expect(found["host"], str)
     return Host(hostid, name, tags.get(OWNER_TAG, ""), tags.get(DIGEST_TAG, ""), vmid, address)
-
-
-def _groups_of(platform: str, host: DesiredHost) -> list[str]:
-    return [platform, *([f"{platform}/{host.tier}"] if host.tier else [])]
 
 
 def _interface(host: DesiredHost) -> dict[str, Any]:

@@ -18,7 +18,9 @@ from thems_jobs.core.facts import Phase
 from thems_jobs.core.monitoring import dashboard, templates
 from thems_jobs.core.monitoring.hosts import Changes, Vm, compare
 from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.schema.zabbix import Telegram, ZabbixConfig
 from thems_jobs.errors import StepFailed, Unreachable
+from thems_jobs.jobs.doctor.zabbix import check_account
 
 pytestmark = pytest.mark.timeout(600)  # Zabbix is set up first
 KEY = "a random secret"
@@ -34,11 +36,14 @@ def server() -> Iterator[Server]:
         found.stop()
 
 
+def connect(server: Server, token: str) -> Zabbix:
+    return Zabbix("Zabbix", partial(HTTPConnection, "127.0.0.1", server.port, timeout=60), token)
+
+
 @pytest.fixture(scope="module")
-def zabbix(server: Server) -> Zabbix:
-    (made,) = server.ask("token.create", name="jobs", userid="1")["tokenids"]
-    token = server.ask("token.generate", made)[0]["token"]
-    found = Zabbix("Zabbix", partial(HTTPConnection, "127.0.0.1", server.port, timeout=60), token)
+def zabbix(server: Server, platform: Platform) -> Zabbix:
+    """A client with the least rights that the docs allow."""
+    found = connect(server, server.create_shop_admin(platform.tiers))
     there = found.fetch_template_versions([*templates.STOCK_TEMPLATES, templates.MACHINE])
     assert there.keys() == {*templates.STOCK_TEMPLATES}, "a stock template is missing, or the project's exists"
     found.import_templates(templates.build_export())
@@ -176,6 +181,22 @@ def test_the_dashboard_is_replaced_only_when_its_definition_changes(
     assert (zabbix.ensure_dashboard(dashboard.build_dashboard(platform)), list_widgets()) == (made, before)
     assert zabbix.ensure_dashboard(dashboard.build_dashboard(replace(platform, database=None))) == made
     assert len(list_widgets()) == len(before) - 3, "the Galera graphs are gone"
+
+
+def test_an_account_with_the_wrong_groups_is_told_which(platform: Platform, zabbix: Zabbix, server: Server) -> None:
+    assert [check.ok for check in check_account(platform, zabbix)] == [True, True]
+    other = connect(server, server.create_admin("neighbour", ["neighbours"], readable=[templates.GROUP]))
+    (group,) = other.find_groups("host", ["neighbours"]).values()
+    other.call("host.create", {"host": "bakery", "groups": [{"groupid": group}]})
+    with_chat = replace(platform, zabbix=ZabbixConfig("key", telegram=Telegram(token_file="token", chat=1)))
+    groups, stock, hosts = (check.measured for check in check_account(with_chat, other) if not check.ok)
+    assert groups.endswith("shop/planned work, Templates/thems-jobs.")
+    assert "Linux by Zabbix agent active" in stock
+    assert hosts == "The account sees 1 other host."
+    with pytest.raises(StepFailed, match="no writable template group Templates/thems-jobs"):
+        other.import_templates(templates.build_export())
+    with pytest.raises(StepFailed, match="no writable host group shop, shop/web"):
+        sync_hosts(platform, other, WEB)
 
 
 def test_api_errors_and_outages_are_reported(zabbix: Zabbix, server: Server) -> None:

@@ -14,6 +14,7 @@ from thems_jobs.core.schema.zabbix import derive_secret
 
 OWNER_TAG = "thems-jobs"  # host tag that marks managed hosts; its value is the platform's name
 DIGEST_TAG = "made-from"  # host tag with `DesiredHost.digest`, to detect changes
+MAINTENANCE_GROUP = "planned work"  # an empty subgroup, beside one for each tier
 
 
 @dataclass(frozen=True)
@@ -74,6 +75,11 @@ class Changes:
             ("removed", [host.name for host in self.remove]),
         )  # fmt: skip
         return "; ".join(f"{word}: {', '.join(sorted(names))}" for word, names in parts if names) or "up to date"
+
+
+def list_groups(platform: str, subgroups: Iterable[str]) -> list[str]:
+    """Return the names of a platform's host group and of these subgroups, of which "" is left out."""
+    return [platform, *(f"{platform}/{name}" for name in subgroups if name)]
 
 
 def list_desired_hosts(platform: Platform, vms: Iterable[Vm], key: str) -> list[DesiredHost]:

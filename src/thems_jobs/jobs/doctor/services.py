@@ -24,9 +24,11 @@ from thems_jobs.errors import Refused, ThemsError
 from thems_jobs.jobs.alert import check_telegram
 from thems_jobs.jobs.doctor.backup_key import check_backup_key
 from thems_jobs.jobs.doctor.cluster import View
+from thems_jobs.jobs.doctor.zabbix import check_account
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.edge_checks import check_edges
 from thems_jobs.ops.inventory.certificates import list_mtls_tiers
+from thems_jobs.ops.monitoring.zabbix import open_existing_zabbix
 from thems_jobs.ops.roles.proxy import check_proxysql_versions
 from thems_jobs.ops.store_checks import check_balancers_reach_store, check_shop_key, check_store
 from thems_jobs.tempdir import PrivateTempDir
@@ -53,7 +55,9 @@ def check_services(view: View) -> Iterator[Check]:
     for warning in warn_local_uploads(platform):
         measured, _, remedy = warning.rpartition(". ")
         yield Check("uploads", False, f"{measured}.", "uploads in object storage", remedy, needed=False)
-    if platform.zabbix and not platform.zabbix.url and platform.logs and not view.list_vms(platform.logs.tier):
+    if (zabbix := platform.zabbix) and zabbix.url:
+        yield from run_guarded("Zabbix", lambda: check_account(platform, open_existing_zabbix(zabbix)), needed=False)
+    elif zabbix and platform.logs and not view.list_vms(platform.logs.tier):
         yield report_next_step("Zabbix", "It is not installed yet.", "the monitoring VM")
     yield from check_mail(platform)
     yield from check_telegram(platform)

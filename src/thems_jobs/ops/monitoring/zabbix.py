@@ -18,7 +18,7 @@ from thems_jobs.core.facts import Phase
 from thems_jobs.core.monitoring import dashboard, templates
 from thems_jobs.core.monitoring.hosts import Changes, Vm, compare
 from thems_jobs.core.schema.platform import Platform
-from thems_jobs.core.schema.zabbix import derive_secret
+from thems_jobs.core.schema.zabbix import ZabbixConfig, derive_secret
 from thems_jobs.errors import StepFailed, Unreachable
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.monitoring.logs import find_reachable
@@ -35,14 +35,19 @@ def open_zabbix(platform: Platform, clients: Clients) -> Zabbix:
     settings = platform.zabbix
     assert settings  # noqa: S101 - callers check that Zabbix is configured
     if settings.url:
-        url, token = urlsplit(settings.url), read_text(Path(settings.token_file or ""), "token", SECRET_LIMIT)
-        trusted = create_context(settings.ca_file)
-        connect = partial(HTTPSConnection, url.hostname or "", url.port, timeout=TIMEOUT_S, context=trusted)
-        return Zabbix(settings.url, connect, token.strip(), url.path)
+        return open_existing_zabbix(settings)
     name, address = _machine_of(platform, clients)
     return Zabbix(
         name, partial(_connect_via_ssh, clients.ssh, address), derive_secret(read_master_key(platform), "jobs")
     )
+
+
+def open_existing_zabbix(settings: ZabbixConfig) -> Zabbix:
+    """Return a client for the server at `zabbix.url`. Raise UsageError if the token cannot be read."""
+    url, token = urlsplit(settings.url), read_text(Path(settings.token_file or ""), "token", SECRET_LIMIT)
+    trusted = create_context(settings.ca_file)
+    connect = partial(HTTPSConnection, url.hostname or "", url.port, timeout=TIMEOUT_S, context=trusted)
+    return Zabbix(settings.url, connect, token.strip(), url.path)
 
 
 def open_ui_tunnel(platform: Platform, clients: Clients) -> tuple[str, Callable[[socket], None]]:
