@@ -24,20 +24,26 @@ from tests.support.waiting import eventually
 from thems_jobs.netns import enter_network
 
 SHOP = "shop.example.com"
-CONNECTIONS = 1000
+ROUNDS, CONNECTIONS = 20, 100
 PACKET = 1448  # bytes
 FAR_S = 0.04  # one way, as from one end of Europe to the other
 
 
-def per_core(connect: Callable[[], HTTPConnection]) -> float:
-    """Repeatedly connect and request one page; return the connections per CPU second of HAProxy."""
-    before = cpu_s("haproxy")
-    for _ in range(CONNECTIONS):
-        visitor = connect()
-        visitor.request("GET", "/", headers={"Host": SHOP})
-        assert visitor.getresponse().read()
-        visitor.close()
-    return CONNECTIONS / (cpu_s("haproxy") - before)
+def per_core(*ways: Callable[[], HTTPConnection]) -> list[float]:
+    """Repeatedly connect and request one page; return each way's connections per CPU second of HAProxy.
+
+    The ways take turns, because the host's speed varies by more than they differ.
+    """
+    used_s = dict.fromkeys(ways, 0.0)
+    for connect in ways * ROUNDS:
+        before = cpu_s("haproxy")
+        for _ in range(CONNECTIONS):
+            visitor = connect()
+            visitor.request("GET", "/", headers={"Host": SHOP})
+            assert visitor.getresponse().read()
+            visitor.close()
+        used_s[connect] += cpu_s("haproxy") - before
+    return [ROUNDS * CONNECTIONS / seconds for seconds in used_s.values()]
 
 
 @pytest.mark.timeout(300)
@@ -65,7 +71,7 @@ def test_https_connections(tmp_path: Path, tell: Tell) -> None:
         first.request("GET", "/", headers={"Host": SHOP})
         first.getresponse().read()
         session = first.sock.session  # the server sends it with the first response
-        new, again = per_core(connect), per_core(lambda: connect(session))
+        new, again = per_core(connect, lambda: connect(session))
     finally:
         balancer.stop()
         web.close()
