@@ -3,6 +3,7 @@
 `main` is the entry point. `options` declares the shared options, `execute` runs jobs, and `errors` reports failures.
 """
 
+import gc
 import os
 import re
 import signal
@@ -188,6 +189,7 @@ def exit_process(code: Any) -> NoReturn:
         for thread in others:
             thread.join(max(0.0, deadline - time.monotonic()))
     if not any(thread.is_alive() for thread in others) or not isinstance(code, int):
+        gc.freeze()  # collecting all modules at exit would take a seventh of a short command's CPU time
         sys.exit(code)
     with suppress(OSError):  # closed pipe
         sys.stdout.flush()

@@ -170,6 +170,7 @@ class Binaries:
             detail = f"{name} has the checksum {found['Sum']}, expected {module.checksum}."
             raise BinaryUnavailable(binary, detail, "Do not use this source. Check GOPROXY.")
         options = ["-v", "-mod=readonly", "-modcacherw", "-buildvcs=false", "-trimpath", "-ldflags=-s -w"]
+        options.append("-gcflags=all=-dwarf=false")  # the linker would drop it; a tenth of the CPU time
         build = [go, "build", *options, f"-tags={binary.tags}", "-o", str(target), binary.package]
         self._run_go(binary, build, Path(found["Dir"]))
 
