@@ -172,10 +172,10 @@ def test_a_shop_keeps_its_domain_and_its_download_links_with_everything_on(
     ):
         checksum, link = write_film(old), run_php(old, SELL_FILM)
         new.convert(tmp_path / "site", old.address)
-        full = [new.tier(tier)[-1] for tier in ("db", "store")]
+        full = [new.tier(tier)[0] for tier in ("db", "store")]  # the last member takes the backup, and would refuse
         with nearly_full(new, full[0]), nearly_full(new, full[1]):
             eventually(lambda: not new.start("galera-health").wait().code, "the member does not rejoin", 120)
-            message = new.run("import", "copy", old.address, "--yes", exit_code=6).report["message"]
+            message = new.run("import", "copy", old.address, "--skip-staging", "--yes", exit_code=6).report["message"]
         assert all(f"{vm.name}: / has" in message for vm in full), message
         print(new.run("import", "copy", old.address, "--yes"))
 
