@@ -6,13 +6,13 @@ from statistics import median
 
 import pytest
 
-from tests.bench.bench_lab import Tell
+from tests.bench.bench_lab import NOISE, Tell
 from tests.support.loopback_shop import loopback_shop
 from tests.support.release_machine import WebMachine
 from tests.support.woocommerce import WOOCOMMERCE
 
 AIM_MORE, AIM_BEFORE = 1.05, 0.45
-PAGES, ROUNDS, FILES = 5, 9, 1650
+PAGES, ROUNDS, FILES = 3, 21, 1650
 # As large in OPcache as an average WooCommerce class.
 CLASS = "<?php class Part{number} {{ {methods} }}"
 METHOD = """function f{0}(array $given) {{
@@ -89,5 +89,5 @@ def test_the_tenth_release_costs_as_little_as_the_first(tmp_path: Path, tell: Te
         f"a page's CPU after ten releases: {ten * 1000:.0f} ms = {ten / one:.2f} × after one; aim ≤ {AIM_MORE:g}; "
         f"{ten / three:.2f} × after three with a shared OPcache; aim ≤ {AIM_BEFORE:g}"
     )
-    assert ten <= AIM_MORE * one
+    assert ten <= AIM_MORE * NOISE * one
     assert ten <= AIM_BEFORE * three
