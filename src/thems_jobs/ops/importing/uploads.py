@@ -17,7 +17,8 @@ from thems_jobs.ops.importing import checkpoints
 from thems_jobs.ops.importing.checkpoints import Checkpoints
 
 STORE = "/srv/shop/shared/store"  # the mount of thems-uploads
-UNPACK = "tar --extract --touch --overwrite --no-same-owner --no-same-permissions"
+# tar writes a record at a time, and each write goes through FUSE. With its default of 10 KiB, it takes twice as long.
+UNPACK = "tar --extract --touch --overwrite --no-same-owner --no-same-permissions --record-size=1M --read-full-records"
 DELETE = "xargs --null --no-run-if-empty rm -f --"
 FILES_AT_ONCE, BYTES_AT_ONCE, STREAMS = 50, 32 << 20, 4
 
