@@ -80,14 +80,15 @@ def run_old_woocommerce(home: Path, netns: Path, flavour: str, has_hpos: bool) -
 
 
 @contextmanager
-def serving_https(site: OldSite, netns: Path, url: str) -> Iterator[None]:
-    """Move the shop to `url`, behind a TLS proxy. In `netns`, a name below .localhost leads there, as old DNS would."""
+def serving_https(site: OldSite, netns: Path, url: str) -> Iterator[tuple[str, ...]]:
+    """Move the shop to `url`, behind a TLS proxy. Yield a wrapper command in which its name resolves to it."""
     folder, config = make_certificates(site.root.parent), site.root / "wp-config.php"
     config.write_text(config.read_text().replace("<?php", "<?php $_SERVER['HTTPS'] = 'on';"))
     site.run_sql(f"UPDATE {PREFIX}options SET option_value = '{url}' WHERE option_name IN ('home', 'siteurl')")
     listen = f"OPENSSL-LISTEN:{urlsplit(url).port},bind=127.0.0.1,verify=0,cert={folder}/api.pem,key={folder}/api.key"
+    (folder / "hosts").write_text(f"127.0.0.1 localhost {urlsplit(url).hostname}\n")
     with relaying(netns, listen, urlsplit(site.url).netloc):
-        yield
+        yield "unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', f"{folder}/hosts"
 
 
 def place_order(url: str, browser: requests.Session | None = None) -> int:

@@ -168,7 +168,7 @@ def test_a_shop_keeps_its_domain_and_its_download_links_with_everything_on(
     new, layout, orders = NewShop(**vars(full_shop)), full_shop.layout, list[int]()
     with (
         run_old_woocommerce(tmp_path, layout.netns, "mariadb", has_hpos=True) as old,
-        serving_https(old, layout.netns, layout.shop),
+        serving_https(old, layout.netns, layout.shop) as old_dns,
     ):
         checksum, link = write_film(old), run_php(old, SELL_FILM)
         new.convert(tmp_path / "site", old.address)
@@ -177,7 +177,8 @@ def test_a_shop_keeps_its_domain_and_its_download_links_with_everything_on(
             eventually(lambda: not new.start("galera-health").wait().code, "the member does not rejoin", 120)
             message = new.run("import", "copy", old.address, "--skip-staging", "--yes", exit_code=6).report["message"]
         assert all(f"{vm.name}: / has" in message for vm in full), message
-        print(new.run("import", "copy", old.address, "--yes"))
+        print(copy := new.start("import", "copy", old.address, "--yes", before=old_dns).wait())
+        assert copy.code == 0
 
         report = [*old.client, "-uold", "-pit's old", "old", "--execute", "SELECT SLEEP(3000)"]
         with buying(old, layout.netns, orders), subprocess.Popen(report) as busy:
