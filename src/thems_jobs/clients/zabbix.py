@@ -254,7 +254,7 @@ class Zabbix:
         empty host group, because Zabbix refuses to delete a maintenance's only host.
         """
         found = self._get_rows("host.get", {"output": ["hostid"], "filter": {"host": list(names)}}, "hostid")
-        group, hosts = f"{platform}/{MAINTENANCE_GROUP}", {host["hostid"] for host in found}
+        group, hosts = MAINTENANCE_GROUP.format(platform=platform), {host["hostid"] for host in found}
         if not hosts:  # all the VMs are still being created, or are gone
             return ""
         now, end = int(time.time()), int(until)

@@ -14,7 +14,7 @@ from thems_jobs.core.schema.zabbix import derive_secret
 
 OWNER_TAG = "thems-jobs"  # host tag that marks managed hosts; its value is the platform's name
 DIGEST_TAG = "made-from"  # host tag with `DesiredHost.digest`, to detect changes
-MAINTENANCE_GROUP = "planned work"  # an empty subgroup, beside one for each tier
+MAINTENANCE_GROUP = "{platform}/planned work"  # an empty host group that each maintenance includes
 
 
 @dataclass(frozen=True)
@@ -77,9 +77,9 @@ class Changes:
         return "; ".join(f"{word}: {', '.join(sorted(names))}" for word, names in parts if names) or "up to date"
 
 
-def list_groups(platform: str, subgroups: Iterable[str]) -> list[str]:
-    """Return the names of a platform's host group and of these subgroups, of which "" is left out."""
-    return [platform, *(f"{platform}/{name}" for name in subgroups if name)]
+def list_groups(platform: str, tiers: Iterable[str]) -> list[str]:
+    """Return the names of a platform's host group and of its subgroups for these tiers. "" is no tier."""
+    return [platform, *(f"{platform}/{tier}" for tier in tiers if tier)]
 
 
 def list_desired_hosts(platform: Platform, vms: Iterable[Vm], key: str) -> list[DesiredHost]:

@@ -12,7 +12,7 @@ from thems_jobs.core.schema.platform import Platform
 
 def check_account(platform: Platform, zabbix: Zabbix) -> Iterator[Check]:
     """Check that the account has what the platform needs, and sees no more. Raise ThemsError if Zabbix refuses."""
-    groups = list_groups(platform.name, [*platform.tiers, MAINTENANCE_GROUP])
+    groups = [*list_groups(platform.name, platform.tiers), MAINTENANCE_GROUP.format(platform=platform.name)]
     writable = zabbix.find_groups("host", groups) | zabbix.find_groups("template", [GROUP])
     missing = ", ".join(name for name in (*groups, GROUP) if name not in writable)
     found = f"Missing or not writable: {missing}." if missing else "All are writable."
