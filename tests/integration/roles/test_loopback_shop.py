@@ -410,6 +410,7 @@ echo json_encode([basename(wp_get_original_image_path($id)), count(wp_get_attach
 
 
 @NEEDS_FUSE
+@pytest.mark.load_sensitive(reason="the mount caches the original for 10 s, which slow resizing can outlast")
 def test_a_photo_with_ten_sizes_is_sent_once_and_never_read_back(shop: LoopbackShop, tmp_path: Path) -> None:
     asked = list[str]()
 
