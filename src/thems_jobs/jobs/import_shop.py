@@ -326,6 +326,7 @@ def _build_goal(platform: Platform, parameters: Parameters, clients: Clients) ->
 
 def add_result(platform: Platform, command: str, clients: Clients, outcome: Outcome) -> Outcome:
     """Add to the outcome of a successful run what it means, and what to do next."""
+    outcome = replace(outcome, served=None)  # the load balancers count each maintenance page as a failed request
     if outcome.exit not in (ExitCode.OK, ExitCode.DEGRADED) or not outcome.steps:
         return outcome
     record = clients.read_record()

@@ -127,7 +127,9 @@ def test_a_closed_shop_moves_in_from_files(new: NewShop, tmp_path: Path) -> None
             new.run("import", "copy", *sources, "--yes", exit_code=5).said.split()
         )
         assert "Nothing to do" in new.run("import", "copy", *sources, "--yes").said
-        assert "is open, with 5 orders" in new.run("import", "cut-over", "--yes").said
+        said = new.run("import", "cut-over", "--yes").said
+        assert "is open, with 5 orders" in said
+        assert "served meanwhile" not in said, "maintenance pages are no failed requests"
         expect_moved(old, new, orders, "posts")
 
 
