@@ -32,6 +32,7 @@ from thems_jobs.lab.layout import LabLayout
 SNAPSHOTS = CACHE / "snapshots"
 SOURCES = ("src", "resources", "tests/lab/stages.py", "tests/lab/terminal.py")
 MAX_AGE_HOURS = 24  # a snapshot's backups and templates age, until alerts ring for them
+STARTED_AT = time.time()  # a snapshot rests on those of its earlier stages, so one process keeps to one directory
 SETTLE_S = 120  # from the boot of the last VM until all health checks pass, on two busy cores
 
 
@@ -151,7 +152,7 @@ def _build(name: str, snapshots: Path) -> None:
 @contextmanager
 def _hold_snapshots() -> Iterator[Path]:
     """Yield the directory of the current snapshots. Delete the others, unless a test still uses them."""
-    current = find_snapshots(SNAPSHOTS, _identify_source(), time.time())
+    current = find_snapshots(SNAPSHOTS, _identify_source(), STARTED_AT)
     SNAPSHOTS.mkdir(parents=True, exist_ok=True)
     with current.with_suffix(".lock").open("w") as held:
         fcntl.flock(held, fcntl.LOCK_SH)
