@@ -16,10 +16,11 @@ import requests
 import trustme
 
 from tests.bench.bench_lab import NOISE, Tell
-from tests.bench.per_core import cpu_s, per_cpu_second, running
+from tests.bench.per_core import cpu_s, per_cpu_second
 from tests.bench.wan_link import HERE, far_line
 from tests.support.balancer_lab import BalancerLab, WebMachine, render, role_defaults, write_nginx_config
 from tests.support.ports import free_port
+from tests.support.processes import running
 from tests.support.waiting import eventually
 from thems_jobs.netns import enter_network
 

@@ -11,9 +11,10 @@ from pathlib import Path
 import pytest
 
 from tests.bench.bench_lab import Tell
-from tests.bench.per_core import per_cpu_second, running
+from tests.bench.per_core import per_cpu_second
 from tests.support.balancer_lab import BalancerLab
 from tests.support.ports import free_port
+from tests.support.processes import running
 from tests.support.s3_server import HEALTH_PATH, WEED, login, s3_server, store_in
 from tests.support.waiting import eventually
 from thems_jobs.clients.s3 import Buckets

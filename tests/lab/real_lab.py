@@ -5,11 +5,12 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import quote
 
+from tests.support.processes import running
 from tests.support.sandbox import CHECKOUT
 from tests.support.waiting import eventually
 from thems_jobs.lab.client import RootClient
@@ -33,15 +34,9 @@ def run_lab(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
     return subprocess.run(lab_command(*arguments), capture_output=True, text=True, check=False, timeout=COMMAND_S)
 
 
-@contextmanager
-def relaying(netns: Path, listen: str, target: str) -> Iterator[None]:
+def relaying(netns: Path, listen: str, target: str) -> AbstractContextManager[None]:
     """Relay connections in a lab's network from a listening address of socat(1) to `target`, which is HOST:PORT."""
-    command = ["nsenter", f"--net={netns}", "socat", f"{listen},fork,reuseaddr,backlog=64", f"TCP:{target}"]
-    with subprocess.Popen(command, stderr=subprocess.DEVNULL) as relay:
-        try:
-            yield
-        finally:
-            relay.terminate()
+    return running("nsenter", f"--net={netns}", "socat", f"{listen},fork,reuseaddr,backlog=64", f"TCP:{target}")
 
 
 @dataclass
