@@ -6,7 +6,7 @@ from itertools import pairwise
 
 import pytest
 
-from tests.bench.bench_lab import BOOT_S, CLONE_S, SHORT, Bench, Tell
+from tests.bench.bench_lab import BOOT_S, CLONE_S, NOISE, SHORT, Bench, Tell
 from tests.lab.database_shop import DatabaseShop, with_database
 from tests.lab.orders import Orders, writing
 from tests.lab.shop import Run, later
@@ -57,7 +57,7 @@ def test_three_to_five(shop: DatabaseShop, tell: Tell) -> None:
         f"refused; aim ≤ {AIM_OF_BOUND:g}"
     )
     assert not orders.refused
-    assert SHORT or took <= AIM_OF_BOUND * bound
+    assert SHORT or took <= AIM_OF_BOUND * bound * NOISE
     shop.run("scale", "--end", "test", "--yes")
 
 

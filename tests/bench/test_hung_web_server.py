@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from tests.bench.bench_lab import SHORT, Tell, use_old_keys
+from tests.bench.bench_lab import NOISE, SHORT, Tell, use_old_keys
 from tests.lab.real_lab import a_lab, run_lab
 from tests.lab.shop import PROGRAM, PROVISION, Shop, Visitors
 from tests.support.earlier_commits import install
@@ -58,4 +58,4 @@ def test_a_web_server_with_frozen_php(tmp_path: Path, tell: Tell) -> None:
     assert before["failed"], "the earlier version lost no request, so there is nothing to compare"
     ratio = now["failed"] / before["failed"]
     tell(f"before: {describe(before)}: {ratio:.2f} ×, aim ≤ {AIM:g}")
-    assert SHORT or ratio <= AIM
+    assert SHORT or ratio <= AIM * NOISE

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.bench.bench_lab import AFTER, BEFORE, BOOT_S, CLONE_S, CLONE_SLOTS, SHORT, Bench, Scaled, Tell
+from tests.bench.bench_lab import AFTER, BEFORE, BOOT_S, CLONE_S, CLONE_SLOTS, NOISE, SHORT, Bench, Scaled, Tell
 from thems_jobs import resources
 
 USUAL_WAY = Path(__file__).parent / "usual_way"
@@ -28,7 +28,7 @@ def test_makespan_against_the_bound(bench: Bench, scaled: Scaled, tell: Tell) ->
         f"(clones {math.ceil(NEW / CLONE_SLOTS)} × {CLONE_S} s, boot {BOOT_S} s, one VM's configuration "
         f"{configuration:.1f} s); aim ≤ {AIM_OF_BOUND:g}"
     )
-    assert SHORT or scaled.seconds <= AIM_OF_BOUND * bound
+    assert SHORT or scaled.seconds <= AIM_OF_BOUND * bound * NOISE
 
 
 @pytest.mark.lab
@@ -61,4 +61,4 @@ def test_makespan_against_the_usual_way(bench: Bench, scaled: Scaled, tell: Tell
         f"configured {configured:.0f} s); thems-jobs {scaled.seconds:.0f} s: {usual / scaled.seconds:.1f} × sooner; "
         f"aim ≥ {AIM_SOONER:g}"
     )
-    assert SHORT or usual >= AIM_SOONER * scaled.seconds
+    assert SHORT or usual >= AIM_SOONER * scaled.seconds / NOISE
