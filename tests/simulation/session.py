@@ -418,7 +418,7 @@ class PackagesOfRun:
 
     def revert(self, name: str, address: str) -> UpgradeReport:
         self._session.write(lambda: self._machines.change_packages(name, address, ""))
-        return UpgradeReport({"openssl": ("2", "1")}, [], [], restart=True)
+        return UpgradeReport({"openssl": ("2", "1")}, self._session.world.lost_versions, [], restart=True)
 
 
 class WebOfRun:

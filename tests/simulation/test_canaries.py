@@ -130,6 +130,14 @@ def test_a_canary_that_fails_after_the_deadline_still_fails_the_run() -> None:
     assert "It has its previous packages again" in outcome.message
 
 
+def test_an_incomplete_rollback_is_not_reported_as_complete() -> None:
+    schedule = open_shop()
+    schedule.world.is_faulty, schedule.world.lost_versions = is_new, ["galera-4 26.4.23 (404  Not Found)"]
+    message = halted(schedule, upgrade_wish("db"), "canary-failed").message
+    assert "The rollback is incomplete: it could not restore galera-4 26.4.23" in message
+    assert "previous packages again" not in message
+
+
 def test_errors_for_a_second_after_the_failover_reject_nothing() -> None:
     schedule, began = open_shop(), dict[str, float]()
     old, now = list_active(schedule)[0], schedule.clock.now

@@ -136,6 +136,7 @@ class World:
         self.password = "first"  # in the platform's password file
         self.accepted = {"first"}  # by the database
         self.release = "bookworm"  # of Debian, in templates
+        self.lost_versions = list[str]()  # that a rollback of packages reports
         self.is_faulty: Callable[[Vm], bool] = lambda _vm: False  # it passes its health checks, but cannot do its work
         self._numbers = itertools.count(1)
 

@@ -107,6 +107,7 @@ class RunMemory:
     warm: bool = False  # it has been checked and warmed up since then
     prepared: bool = False  # it has downloaded the packages for its upgrade
     packages: str = ""  # the template build that it was upgraded to in place
+    lost_versions: tuple[str, ...] = ()  # that the rollback of its packages could not restore, each with the reason
     returns: int = 0  # attempts to rejoin its cluster with new packages
     failures: int = 0  # of its steps with new packages
     smoke_tested: bool = False  # as a canary, it has done its tier's real work

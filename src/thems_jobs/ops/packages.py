@@ -136,9 +136,9 @@ def upgrade(platform: Platform, clients: Clients, facts: Facts, step: Step) -> S
         done = clients.packages.upgrade(machine.name, machine.address, wanted)
         _restart(clients, machine, done)
     except Refused as error:  # nothing was changed
-        return StepResult(learned={"soak": error.detail.rstrip(".")})
+        return StepResult(learned={"soak": error.detail.rstrip(".")}, message=error.detail)
     except StepFailed as error:
-        return StepResult(learned={"packages": template.build, "soak": error.detail.rstrip(".")})
+        return StepResult(learned={"packages": template.build, "soak": error.detail.rstrip(".")}, message=error.detail)
     return StepResult(learned={"packages": template.build, "warm": False}, message=_describe_upgrade(done))
 
 
@@ -149,7 +149,8 @@ def revert(platform: Platform, clients: Clients, facts: Facts, step: Step) -> St
     done = clients.packages.revert(machine.name, machine.address)
     _restart(clients, machine, done)
     # The VM's stamp still names the previous build.
-    return StepResult(learned={"packages": "", "warm": False}, message=_describe_upgrade(done))
+    learned = {"packages": "", "warm": False, "lost_versions": tuple(done.lost)}
+    return StepResult(learned=learned, message=_describe_upgrade(done))
 
 
 def find_package_lists(platform: Platform, clients: Clients, facts: Facts) -> dict[str, str]:
@@ -206,4 +207,4 @@ def _restart(clients: Clients, machine: Machine, done: UpgradeReport) -> None:
 def _describe_upgrade(done: UpgradeReport) -> str:
     """Describe how many packages changed, and which previous versions can no longer be restored."""
     changed = f"{len(done.changed)} packages changed" if len(done.changed) != 1 else "1 package changed"
-    return f"{changed}; the archive no longer has {', '.join(done.lost)}" if done.lost else changed
+    return f"{changed}; no rollback to {', '.join(done.lost)}" if done.lost else changed

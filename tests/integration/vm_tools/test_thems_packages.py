@@ -260,7 +260,8 @@ def test_a_package_that_was_broken_before_is_not_removed(tier: Tier) -> None:
     for template in templates:
         with pytest.raises(StepFailed):
             tier.serving.ask("upgrade", template)
-    assert tier.serving.ask("revert").changed == {}
+    back = tier.serving.ask("revert")
+    assert (back.changed, back.lost) == ({}, ["web (half-installed)"])
     assert tier.serving.ask("show").broken == ("web",)
 
 
@@ -272,6 +273,22 @@ def test_a_rollback_works_however_long_the_upgrade_was_postponed(tier: Tier) -> 
     assert tier.serving.ask("upgrade", template).lost == []
     tier.serving.ask("revert")
     assert tier.serving.versions == {"web": "1.0"}
+
+
+def test_versions_that_were_installed_after_the_cloning_are_rolled_back_too(tier: Tier) -> None:
+    """`other` is no longer in apt's lists, which must not hide the URLs of the rest."""
+    tier.begin(Package("web", "1.0"), Package("other", "1"))
+    tier.archive.publish(Package("web", "1.1"), Package("agent", "1"), Package("other", "2"))
+    for machine in (tier.serving, tier.next):
+        machine.apt("update")
+        machine.apt("install", "web", "agent")
+    template = tier.bake(Package("web", "1.2"), Package("agent", "2"))
+    tier.serving.ask("refresh")
+    tier.archive.remove("agent", "1")
+    tier.serving.ask("refresh")
+    assert tier.serving.ask("upgrade", template).lost == []
+    tier.serving.ask("revert")
+    assert tier.serving.versions == {"web": "1.1", "agent": "1", "other": "1"}
 
 
 def test_an_upgrade_that_was_killed_is_finished_by_the_next(tier: Tier) -> None:

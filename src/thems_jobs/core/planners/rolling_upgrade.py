@@ -370,10 +370,15 @@ def _plan_package_revert(platform: Platform, facts: Facts, canary: Machine) -> P
         steps = list(plan_serving(platform, facts, usages, canary))
     if template and template.promotion is Promotion.PENDING and canary.run.packages:
         steps.append(Step(Action.REJECT, template.name))
+    remedy = "It has its previous packages again. Read its log and the report for what went wrong."
+    if canary.run.lost_versions:
+        remedy = (
+            f"The rollback is incomplete: it could not restore {', '.join(canary.run.lost_versions)}. "
+            "Install the previous versions by hand, or replace the VM."
+        )
     refusal = Refusal(
-        "canary-failed", canary.name, canary.run.soak, "as good as before the upgrade",
-        "It has its previous packages again. Read its log and the report for what went wrong.", canary.name,
-    )  # fmt: skip
+        "canary-failed", canary.name, canary.run.soak, "as good as before the upgrade", remedy, canary.name
+    )
     change = Change(
         "revert", canary.name, canary.node, "it performs worse than before, so its packages are rolled back"
     )

@@ -7,7 +7,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from thems_vm.common.errors import PreconditionFailed
+from thems_vm.common.errors import CommandFailed, PreconditionFailed
 from thems_vm.common.files import read_json, write_durably
 from thems_vm.common.process import execute
 from thems_vm.system.packages.apt import ROOT, Entries, Json, fetch, query_installed, read_codename, run_apt, strip_arch
@@ -17,6 +17,7 @@ STATE = ROOT / "var/lib/thems-packages"
 TEMPLATE = STATE / "template.json"  # the package list of the template that this VM matches
 BEFORE = STATE / "before.json"  # the packages that the last upgrade replaced or added
 OFFERED = STATE / "offered.json"  # a newer template's package list, for the VMs that will be upgraded to it
+INSTALLED = STATE / "installed.json"  # the package list before the last refresh
 PENDING = STATE / "pending.json"  # the upgrades available at the last refresh
 
 
@@ -42,9 +43,11 @@ def refresh() -> Json:
     The previous record is then kept. Versions that will be replaced are downloaded now, for rollback: the repository
     removes old versions after a day or two.
     """
+    with suppress(CommandFailed):  # the update repairs damaged lists
+        write_state(INSTALLED, describe())  # only the old lists have the URLs of what was installed after the cloning
     run_apt("apt-get", "-q", "--error-on=any", "update")  # by default, apt ignores unreachable repositories
     recorded = record_pending()
-    now = read_json(TEMPLATE).get("packages", {})
+    now = (read_json(INSTALLED) or read_json(TEMPLATE)).get("packages", {})
     fetch({name: entry for name, entry in now.items() if strip_arch(name) in recorded["packages"]})
     return recorded
 
@@ -105,7 +108,7 @@ def read_offered() -> Json:
 def record() -> Json:
     """Write the package list on a VM that is about to become a template, so that every clone has it."""
     write_state(TEMPLATE, describe())
-    for path in (BEFORE, PENDING):
+    for path in (BEFORE, INSTALLED, PENDING):
         path.unlink(missing_ok=True)
     if any("uri" in entry for entry in read_json(TEMPLATE)["packages"].values()):  # the build updated apt's lists
         record_pending()
@@ -115,9 +118,8 @@ def record() -> Json:
 def describe() -> Json:
     """Return the list of installed packages, with URL and checksum if apt or an earlier list knows them."""
     found, _ = query_installed()
-    known = {
-        entry["file"]: entry for path in (BEFORE, TEMPLATE) for entry in read_json(path).get("packages", {}).values()
-    }
+    earlier = (read_json(path).get("packages", {}) for path in (BEFORE, INSTALLED, TEMPLATE))
+    known = {entry["file"]: entry for entries in earlier for entry in entries.values() if "uri" in entry}
     arguments = [f"{name}={entry['version']}" for name, entry in found.items()]
     output = run_apt("apt-get", "download", "--print-uris", *arguments, check=False)  # fails if any is unavailable
     for uri, file, checksum in re.findall(r"^'(.+)' (\S+) \d+ (\S+:\S+)", output, re.MULTILINE):

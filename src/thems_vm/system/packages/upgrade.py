@@ -101,6 +101,7 @@ def revert() -> UpgradeReport:
     if removed := find_unneeded(before["added"]):
         run_apt(*APT, "remove", *removed)
     write_state(TEMPLATE, describe())
+    lost += [f"{name} (half-installed)" for name in query_installed()[1] if name not in before["packages"]]
     return build_report(now, {**changes, **{name: {"version": ""} for name in removed}}, lost, output)
 
 
