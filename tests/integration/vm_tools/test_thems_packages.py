@@ -230,6 +230,17 @@ def test_a_refused_upgrade_keeps_the_rollback_of_the_previous_one(tier: Tier) ->
     assert tier.serving.ask("revert").changed == {"web": ("1.1", "1.0")}
 
 
+def test_an_upgrade_that_cannot_record_its_rollback_is_refused(tier: Tier) -> None:
+    """After a failure the job calls `revert`, which would undo the previous, good upgrade."""
+    tier.begin(Package("web", "1.0"))
+    tier.serving.ask("upgrade", tier.bake(Package("web", "1.1")))
+    tier.serving.ask("prepare", newer := tier.bake(Package("web", "1.2")))
+    (tier.serving.path / "etc/apt/sources.list").write_text("deb\n")
+    with pytest.raises(Refused, match=r"the rollback cannot be recorded: .*sources\.list"):
+        tier.serving.ask("upgrade", newer)
+    assert tier.serving.versions == {"web": "1.1"}
+
+
 def test_packages_that_cannot_be_rolled_back_are_reported(tier: Tier) -> None:
     tier.begin(Package("web", "1.0"), Package("other", "1"))
     template = tier.bake(Package("web", "1.1"), Package("other", "2"))
