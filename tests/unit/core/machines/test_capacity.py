@@ -99,6 +99,15 @@ def test_no_node_is_left_with_two_while_another_loses_its_last(nodes: list[int],
     assert max(crowd.values()) == 1 or crowd.keys() == {machine.node for machine in machines}
 
 
+def test_a_reservation_goes_before_a_clone_whether_or_not_that_has_finished() -> None:
+    reserved, cloned = (
+        Machine("shop-web-1", "web", 1100, "10.77.1.11"),
+        Machine("shop-web-4", "web", 1103, "10.77.1.14"),
+    )
+    for later in (replace(cloned, clone="cloning"), replace(cloned, exists=True)):
+        assert order(reserved, later) == [1, 4]
+
+
 def test_ten_is_higher_than_nine() -> None:
     assert order(web(9), web(10)) == [10, 9]
 
