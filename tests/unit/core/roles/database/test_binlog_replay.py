@@ -240,14 +240,23 @@ def test_whatever_is_missing_or_damaged_the_result_is_exact_or_refused(
     def expect(wanted: Target) -> list[int]:
         return [gtid for gtid in range(1, 13) if not wanted.excludes(build_transaction(gtid, AT + 10 * gtid))]
 
+    def follow(refusal: Refused) -> None:
+        if refusal.remedy.endswith("restore backup-0"):
+            return
+        moment = Target(read_last_moment(refusal))
+        try:
+            assert list_gtids(segments, moment) == expect(moment)
+        except Refused as second:  # a gap is found by the names, before any segment is read
+            if not ("no segment has transaction" in refusal.detail and "is unusable" in second.detail):
+                raise
+            follow(second)
+
     try:
         assert list_gtids(segments, target) == expect(target)
     except UsageError:
         assert max(segments, key=lambda one: one.last, default=None) not in {one for one in whole if one.last == 12}
     except Refused as refusal:
-        if not refusal.remedy.endswith("restore backup-0"):
-            moment = Target(read_last_moment(refusal))
-            assert list_gtids(segments, moment) == expect(moment)
+        follow(refusal)
     else:
         return
     assert not {*range(1, min(12, len(expect(target)) + 1) + 1)} <= usable, "it has all that is needed"
