@@ -22,7 +22,7 @@ from thems_jobs.core.schema.platform import Platform
 
 QUIET = [HealthCheck.too_slow, HealthCheck.data_too_large]
 CASES = settings(deadline=None, suppress_health_check=QUIET)
-RUNS = settings(CASES, max_examples=count_examples(20))  # a whole run takes a third of a second
+RUNS = settings(CASES, max_examples=count_examples(20))  # 20,000 take 10 to 15 CPU minutes
 
 
 def keys(plan: Plan) -> set[str]:
