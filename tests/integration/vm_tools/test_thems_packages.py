@@ -230,14 +230,18 @@ def test_a_refused_upgrade_keeps_the_rollback_of_the_previous_one(tier: Tier) ->
     assert tier.serving.ask("revert").changed == {"web": ("1.1", "1.0")}
 
 
-def test_an_upgrade_that_cannot_record_its_rollback_is_refused(tier: Tier) -> None:
+@pytest.mark.parametrize("damaged", ["etc/apt/sources.list", "var/lib/dpkg/status"])
+def test_an_upgrade_that_fails_before_its_first_change_is_refused(tier: Tier, damaged: str) -> None:
     """After a failure the job calls `revert`, which would undo the previous, good upgrade."""
     tier.begin(Package("web", "1.0"))
     tier.serving.ask("upgrade", tier.bake(Package("web", "1.1")))
     tier.serving.ask("prepare", newer := tier.bake(Package("web", "1.2")))
-    (tier.serving.path / "etc/apt/sources.list").write_text("deb\n")
-    with pytest.raises(Refused, match=r"the rollback cannot be recorded: .*sources\.list"):
+    file = tier.serving.path / damaged
+    intact = file.read_text()
+    file.write_text("deb\n")
+    with pytest.raises(Refused, match="the upgrade cannot start: "):
         tier.serving.ask("upgrade", newer)
+    file.write_text(intact)
     assert tier.serving.versions == {"web": "1.1"}
 
 

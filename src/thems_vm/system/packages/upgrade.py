@@ -57,12 +57,12 @@ def prepare() -> tuple[Json, Entries]:
 
 def upgrade() -> UpgradeReport:
     """Install the versions of the package list on stdin. Packages that are not listed stay unchanged."""
-    finish_interrupted()
-    wanted, changes = prepare()
     try:
+        finish_interrupted()
+        wanted, changes = prepare()
         before = record_rollback(wanted, changes)
     except (CommandFailed, OSError) as error:  # a `revert` now would undo the previous upgrade
-        raise PreconditionFailed(f"the rollback cannot be recorded: {error}") from error
+        raise PreconditionFailed(f"the upgrade cannot start: {error}") from error
     lost = fetch(before["packages"])
     output = install(changes) if changes else ""
     if added := [name for name in before["added"] if wanted["packages"][name]["automatic"]]:
