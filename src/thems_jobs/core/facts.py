@@ -188,6 +188,11 @@ class Machine:
         return self.stamp is not None and self.stamp.temporary
 
     @property
+    def begun(self) -> bool:
+        """True if the VM exists or is being cloned. A running clone task cannot be cancelled."""
+        return self.exists or self.clone == "cloning"
+
+    @property
     def complete(self) -> bool:
         """True if the VM exists and is neither being created nor being removed."""
         return self.exists and self.locked not in INCOMPLETE_LOCKS

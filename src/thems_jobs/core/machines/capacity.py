@@ -62,7 +62,7 @@ def sort_for_removal(machines: Sequence[Machine], last: Collection[str] = ()) ->
     """
     placed = [machine for machine in machines if machine.phase is Phase.SERVING or machine.name in last]
     idle = [machine for machine in machines if machine.phase is not Phase.SERVING and machine.name not in last]
-    begun = {m.name for m in idle if m.exists or m.clone == "cloning"}  # a running clone cannot be cancelled
+    begun = {m.name for m in idle if m.begun}
     order = sorted(idle, key=lambda m: (m.phase is not Phase.DRAINING, m.name in begun, -parse_machine_number(m.name)))
     groups = {m.name: (m.name in last, is_serving(m) and m.reachable, m.was_locked) for m in placed}
     placed.sort(key=lambda m: (groups[m.name], -parse_machine_number(m.name)))
@@ -120,7 +120,7 @@ def compute_free_capacity(
     `replaced` do not count towards spreading the tier.
     """
     proxmox = platform.proxmox
-    existing = [m for m in facts.list_machines(tier_name) if m.exists or m.clone == "cloning"]
+    existing = [m for m in facts.list_machines(tier_name) if m.begun]
     tier_count = Counter(m.node for m in existing if m.name not in replaced)
     known = _clone_nodes(platform, facts, tier_name) if within is None else within
     memory_mib, cores = Counter[str](), Counter[str]()

@@ -198,7 +198,7 @@ def _plan_tier(
         given for machine in staying if (given := _abandonment_refusal(machine))
     ]
     abandoned = {refusal.machine for refusal in refusals}
-    uncreated = [m for m in staying if not m.exists and m.clone != "cloning" and m.name not in abandoned]
+    uncreated = [m for m in staying if not m.begun and m.name not in abandoned]
     for machine in staying:
         todo = _plan_staying(platform, facts, usages, machine, changed)
         if todo and machine.name not in abandoned:
@@ -244,7 +244,7 @@ def _plan_staying(
     """Return the steps until a VM that stays is serving, after its package change if it has one."""
     if machine.name in changed:
         return plan_package_change(platform, facts, usages, machine, changed[machine.name])
-    return plan_serving(platform, facts, usages, machine) if machine.exists or machine.clone == "cloning" else ()
+    return plan_serving(platform, facts, usages, machine) if machine.begun else ()
 
 
 def _has_fixed_members(platform: Platform, tier: str) -> bool:

@@ -133,7 +133,7 @@ def _plan_create(
     promised: Mapping[str, Sequence[Tier]],
 ) -> PlanFragment:
     """Return the steps that create the VM, or finish the one that an interrupted run has left."""
-    if temporary and (temporary.exists or temporary.clone == "cloning"):
+    if temporary and temporary.begun:
         finished = Change("finish", temporary.name, temporary.node, reason)
         return PlanFragment(plan_serving(platform, facts, usages, temporary), changes=(finished,))
     reserved, count = ([temporary], 0) if temporary else ([], 1)

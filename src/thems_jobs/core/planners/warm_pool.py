@@ -192,7 +192,7 @@ def _plan_tier_pool(platform: Platform, facts: Facts, usages: TierUsages, name: 
     """
     good = _list_usable(platform, facts, name)
     making = [machine for machine in _unfinished(facts, usages[name], name) if not machine.temporary]
-    there = [machine for machine in making if machine.exists or machine.clone == "cloning"]
+    there = [machine for machine in making if machine.begun]
     uncreated = [machine for machine in making if machine not in there]
     steps = [step for machine in there for step in plan_standby(platform, facts, usages, machine)]
     changes = [Change("finish", machine.name, machine.node, STANDBY_REASON) for machine in there]

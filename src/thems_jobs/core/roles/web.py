@@ -101,7 +101,7 @@ def plan_additions(
     )
     redundant = tuple(step.key for step in steps if step.action is Action.UNDRAIN) if refusals else ()
     made = {step.target for step in own if step.action is Action.CLONE}
-    count = len(made | {m.name for m in facts.list_machines(balancing.web_tier) if m.exists or m.clone == "cloning"})
+    count = len(made | {m.name for m in facts.list_machines(balancing.web_tier) if m.begun})
     if any(step.action is not Action.UNDRAIN for step in own):
         refusals += balancer.check_balancers(platform, facts, {step.target for step in of_balancers})
         if any(step.action not in (Action.UNDRAIN, Action.REMOVE_BACKEND) for step in own):  # not just stale backends
