@@ -67,7 +67,6 @@ def measure_stalls_s(shop: Shop, objects: Objects, flavour: str) -> dict[str, fl
 @pytest.mark.parametrize("flavour", ["minio", "seaweedfs"])
 def test_a_planned_restart_stalls_writes_no_longer_than_published(flavour: str, tmp_path: Path, tell: Tell) -> None:
     with restore(flavour, tmp_path) as shop:
-        eventually(lambda: store_is_whole(shop), "the store does not start", 300)
         ca_file = shop.layout.store_ca if flavour == "minio" else None
         with in_use(shop, [vm.address for vm in shop.tier("store")], ca_file) as objects:
             upload_s, download_s = measure_photo_s(shop, objects)

@@ -21,7 +21,7 @@ import pytest
 from tests.lab import percona, proxysql
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.real_lab import CACHE, connect, start_lab
-from tests.lab.store_shop import move_backups_to_bucket
+from tests.lab.store_shop import move_backups_to_bucket, store_is_whole
 from tests.lab.terminal import Terminal, empty_cluster, open_with_all_parts
 from tests.support.go_programs import pause_timeout
 from tests.support.sandbox import CHECKOUT
@@ -121,7 +121,7 @@ def _start(stage: str, folder: Path) -> Iterator[Terminal]:
 
 
 def _await_backends(shop: DatabaseShop) -> None:
-    """Wait until the load balancers and proxies report all backends as up, and one of each holds its VIP."""
+    """Wait until all backends are up, one load balancer and one proxy hold their VIPs, and object storage is whole."""
 
     def is_ready(tier: str) -> bool:
         views = [shop.table(vm) for vm in shop.tier(tier)]
@@ -130,6 +130,8 @@ def _await_backends(shop: DatabaseShop) -> None:
 
     tiers = ("balancer",) if proxysql.PACKAGE else ("proxy", "balancer")  # ProxySQL has no backend list
     eventually(lambda: all(map(is_ready, tiers)), "the restored platform does not serve", SETTLE_S)
+    if shop.tier("store"):
+        eventually(lambda: store_is_whole(shop), "the restored object storage is not healthy", SETTLE_S)
 
 
 def _build(name: str, snapshots: Path) -> None:
