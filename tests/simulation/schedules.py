@@ -33,6 +33,7 @@ from tests.simulation.session import (
     WebOfRun,
 )
 from tests.simulation.world import Odds, Vm, World
+from thems_jobs.clock import Clock
 from thems_jobs.core.facts import (
     Facts,
     ImageStamp,
@@ -314,6 +315,18 @@ class Schedule:
 
     # Running
 
+    def connect(self, session: Session, clock: Clock) -> Clients:
+        """Return the clients of one run."""
+        databases: Any = DatabasesOfRun(session)
+        tier = DatabaseClients(databases, databases, None, cast(Any, BackupsOfRun(session)))
+        return Clients(
+            proxmox=cast(Any, ProxmoxOfRun(session)), ssh=cast(Any, SshOfRun(session)),
+            balancers=cast(Any, BalancersOfRun(session)), ansible=cast(Any, AnsibleOfRun(session)),
+            pages=cast(Any, WebOfRun(session)), packages=cast(Any, PackagesOfRun(session)), clock=clock,
+            archives=cast(Any, ArchivesOfRun()), configurations=self.configurations,
+            databases=tier if self.platform.database else None, shop_check=self.shop_check,
+        )  # fmt: skip
+
     def run(
         self,
         wish: Wish,
@@ -332,15 +345,7 @@ class Schedule:
             self.world, self.chance, faults or Faults(), meanwhile or (lambda: None), self.late, clock.stop
         )
         self.last = session
-        databases: Any = DatabasesOfRun(session)
-        tier = DatabaseClients(databases, databases, None, cast(Any, BackupsOfRun(session)))
-        clients = Clients(
-            proxmox=cast(Any, ProxmoxOfRun(session)), ssh=cast(Any, SshOfRun(session)),
-            balancers=cast(Any, BalancersOfRun(session)), ansible=cast(Any, AnsibleOfRun(session)),
-            pages=cast(Any, WebOfRun(session)), packages=cast(Any, PackagesOfRun(session)), clock=clock,
-            archives=cast(Any, ArchivesOfRun()), configurations=self.configurations,
-            databases=tier if self.platform.database else None, shop_check=self.shop_check,
-        )  # fmt: skip
+        clients = self.connect(session, clock)
         options = Options(
             wish.command, token, lambda _plan, _facts: True, token, is_run_dead=lambda other: other in self.dead_tokens,
             **{"any_plan": True, **how},

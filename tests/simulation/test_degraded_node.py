@@ -6,9 +6,11 @@ from dataclasses import replace
 import pytest
 
 from tests.simulation.schedules import Schedule, make_platform, scale_wish
+from tests.simulation.session import Session
 from thems_jobs.core.facts import NodeDegradation
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.jobs import scale
+from thems_jobs.ops.monitoring.logs import find_reachable
 
 
 def schedule_of_three_nodes() -> Schedule:
@@ -59,3 +61,12 @@ def test_an_event_scales_while_no_node_sends_statistics() -> None:
     assert outcome.exit is ExitCode.DEGRADED, (outcome.message, outcome.refusals)
     assert "no statistics from pve1, pve2, pve3" in outcome.message
     assert sum(schedule.world.web_serves(vm) for vm in schedule.ours() if vm.converged == "web") == 5
+
+
+def test_a_hung_node_does_not_hide_the_other_load_balancer() -> None:
+    """`purge` and `logs` find their VMs this way."""
+    schedule = schedule_of_three_nodes()
+    lost, left = (vm for vm in schedule.ours() if vm.converged == "balancer")
+    schedule.world.half[lost.node] = NodeDegradation.SILENT
+    clients = schedule.connect(Session(schedule.world, schedule.chance), schedule.clock)
+    assert [*find_reachable(schedule.platform, clients, "balancer")] == [left.name]

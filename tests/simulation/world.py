@@ -314,6 +314,7 @@ class Cluster:
 
     def read_guest_file(self, node: str, vmid: int, path: str) -> str | None:
         assert path == "/etc/ssh/ssh_host_ed25519_key.pub"
+        self._reach(node)
         vm = self.world.ours(node, vmid, to_read=True)
         return f"{vm.key} root@{vm.name}\n" if self.world.up(vm) else None
 

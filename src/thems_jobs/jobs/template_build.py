@@ -48,6 +48,7 @@ from thems_jobs.ops.binaries import provide_binaries
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.guest_agent import install_guest_agent
 from thems_jobs.ops.inventory.addresses import find_build_address, find_build_conflict
+from thems_jobs.ops.inventory.observe import query_nodes_directly
 from thems_jobs.ops.inventory.ownership import compute_other_usage, is_switched_off
 from thems_jobs.ops.inventory.partial_templates import (
     find_partial_templates,
@@ -164,7 +165,10 @@ def _observe_tiers(
     platform: Platform, parameters: Parameters, clients: Clients, before: Facts | None, tiers: Sequence[str]
 ) -> Facts:
     """Observe these tiers. Keep the previous facts of the others, which may be in the middle of a step."""
-    resources, record = _fetch_resources(platform, clients), clients.read_record()
+    resources = _fetch_resources(platform, clients)
+    if before is None:
+        resources = query_nodes_directly(platform, clients, resources)
+    record = clients.read_record()
     known = _without_tiers(platform, before, tiers) if before else Facts(clients.clock.now(), record)
     scope = partial(_observe_tier, platform, parameters, clients, resources, record, before)
     parts = [known, *clients.clock.map_parallel(scope, tiers)]

@@ -46,8 +46,10 @@ def test_a_node_that_hangs_is_distinguished_from_a_healthy_one(cluster: Lab) -> 
     proxmox = connect(cluster)
     assert proxmox.is_node_reachable("pve1")
     assert not proxmox.is_node_reachable("pve2")
+    assert connect(cluster).fetch_resources().nodes["pve2"].online, "as Proxmox lists it"
+    assert proxmox.fetch_resources().nodes["pve2"].degradation is NodeDegradation.SILENT
     cluster.fault("half-node", node="pve2", lost="statistics")
-    node = proxmox.fetch_resources().nodes["pve2"]
+    node = connect(cluster).fetch_resources().nodes["pve2"]
     assert (node.online, node.is_reachable, node.degradation) == (False, False, NodeDegradation.SILENT)
 
 

@@ -9,7 +9,8 @@ import json
 import os
 import re
 import shlex
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +25,7 @@ pytestmark = [
 ]
 PROGRAM = Path(__file__).parents[2] / "support" / "fake_world.py"
 FENCE_S = 1  # a real cluster takes two minutes
+Degrade = Callable[[str, str], None]  # the node, and what it loses
 
 
 class Running(World):
@@ -74,47 +76,74 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
         yield shop
 
 
+@pytest.fixture
+def degrade(shop: Running) -> Iterator[Degrade]:
+    """Degrade a node until the end of the test."""
+    with ExitStack() as stack:
+
+        def inject(node: str, lost: str) -> None:
+            shop.control("half-node", node=node, lost=lost)
+            stack.callback(shop.control, "half-node", node=node, lost=lost, back=True)
+
+        yield inject
+
+
 @pytest.mark.nightly
-def test_vms_on_a_degraded_node_still_count_as_serving(shop: Running) -> None:
+@pytest.mark.parametrize(
+    ("lost", "said"),
+    [("storage", "sends no statistics"), ("api", "does not respond"), ("cluster", "is partitioned from the cluster")],
+)
+def test_vms_on_a_degraded_node_still_count_as_serving(shop: Running, degrade: Degrade, lost: str, said: str) -> None:
     """Half of the VMs are on pve2. Each state was observed on a real cluster, where the VMs kept running."""
     event = ("scale", "--tier", "web=4", "--event", "show", "--until", "2099-01-01T00:00Z", "--dry-run")
-    for lost, said in (
-        ("storage", "sends no statistics"), ("api", "does not respond"), ("cluster", "is partitioned from the cluster"),
-    ):  # fmt: skip
-        shop.control("half-node", node="pve2", lost=lost)
-        now = shop.ask("status")
-        assert now["tiers"]["web"]["serving"] == now["tiers"]["balancer"]["serving"] == 2, now
-        assert said in now["nodes"]["pve2"]
-        assert not now["unmanaged_vms"]
-        about = shop.about("pve1", code=4)
-        assert said in json.dumps(about["missing"])
-        plan = shop.ask(*event, code=4 if lost == "api" else 0)
-        advice = json.dumps([now["refusals"], about, plan])
-        assert "held by no VM" not in advice
-        assert "remove the VM" not in advice
-        if lost == "api":  # the load balancer on that node could not get the new backends
-            assert f"({shop.balancer('pve2')})" in json.dumps(plan["refusals"])
-            assert "Leave it alone" in advice
-        else:
-            made = [change["node"] for change in plan["plan"]["changes"] if change["kind"] == "create"]
-            assert made == ["pve1", "pve1"], plan["plan"]
-        shop.control("half-node", node="pve2", lost=lost, back=True)
+    degrade("pve2", lost)
+    now = shop.ask("status")
+    assert now["tiers"]["web"]["serving"] == now["tiers"]["balancer"]["serving"] == 2, now
+    assert said in now["nodes"]["pve2"]
+    assert not now["unmanaged_vms"]
+    about = shop.about("pve1", code=4)
+    assert said in json.dumps(about["missing"])
+    plan = shop.ask(*event, code=4 if lost == "api" else 0)
+    advice = json.dumps([now["refusals"], about, plan])
+    assert "held by no VM" not in advice
+    assert "remove the VM" not in advice
+    if lost == "api":  # the load balancer on that node could not get the new backends
+        assert f"({shop.balancer('pve2')})" in json.dumps(plan["refusals"])
+        assert "Leave it alone" in advice
+    else:
+        made = [change["node"] for change in plan["plan"]["changes"] if change["kind"] == "create"]
+        assert made == ["pve1", "pve1"], plan["plan"]
 
 
 @pytest.mark.nightly
-def test_an_event_is_scaled_for_while_no_node_sends_statistics(shop: Running) -> None:
+@pytest.mark.parametrize(
+    "command",
+    [
+        "doctor", "provision --dry-run", "template build web --force --dry-run", "os-upgrade web --dry-run",
+        "os-rollback web --dry-run", "warm-pool --dry-run", "scale --expire --yes",
+    ],
+)  # fmt: skip
+def test_one_hung_node_is_not_taken_for_a_failure_of_the_api(shop: Running, degrade: Degrade, command: str) -> None:
+    degrade("pve2", "api")
+    process = shop.start(*command.split())
+    said = " ".join(" ".join(process.communicate()).split())
+    assert process.returncode not in (1, 2), said
+    assert "Check the endpoints" not in said
+    assert "too few serving" not in said
+
+
+@pytest.mark.nightly
+def test_an_event_is_scaled_for_while_no_node_sends_statistics(shop: Running, degrade: Degrade) -> None:
     """pvestatd is stopped on pve1. On pve2, the platform's own storage hangs."""
     event = ("--event", "grey", "--until", "2099-01-01T00:00Z")
-    shop.control("half-node", node="pve1", lost="statistics")
-    shop.control("half-node", node="pve2", lost="storage")
+    degrade("pve1", "statistics")
+    degrade("pve2", "storage")
     report = shop.run("scale", "--tier", "web=4", *event, code=5)
     assert "no statistics from pve1, pve2" in json.dumps(report["warnings"])
     assert [change["node"] for change in report["plan"]["changes"] if change["kind"] == "create"] == ["pve1", "pve1"]
     assert shop.ask("status")["tiers"]["web"]["serving"] == 4
     shop.run("scale", "--end", "grey", code=5)
     assert shop.ask("status")["tiers"]["web"]["serving"] == 2
-    shop.control("half-node", node="pve1", lost="statistics", back=True)
-    shop.control("half-node", node="pve2", lost="storage", back=True)
 
 
 @pytest.mark.nightly

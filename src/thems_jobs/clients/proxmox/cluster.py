@@ -128,9 +128,14 @@ class Proxmox:
         After five minutes without statistics from a node, Proxmox drops the details of its VMs, even if they run.
         Such nodes are queried directly, as are offline nodes in `cut`, which may only be partitioned. Their
         storages are not: they are inactive here; see `fetch_storage`.
+
+        Proxmox lists a node with a hung API as online. Once `is_node_reachable` has found one, it is unreachable here
+        until it responds again.
         """
         with self._reading("cluster/resources") as rows:
-            return self._parse_resources(expect(rows, list), cut)
+            resources = self._parse_resources(expect(rows, list), cut)
+        suspects = [name for name, node in resources.nodes.items() if node.online and name in self._timed_out_at]
+        return resources.mark_unreachable(name for name in suspects if not self.is_node_reachable(name))
 
     def _parse_resources(self, rows: list[Any], cut: Collection[str]) -> Resources:
         nodes = {row["node"]: row.get("status") for row in rows if expect(row["type"], str) == "node"}
@@ -194,6 +199,7 @@ class Proxmox:
         if rows is None:
             self._timed_out_at[node] = time.monotonic()
             return None
+        self._timed_out_at.pop(node, None)
         with parsing_response(SYSTEM, f"GET {path}"):
             return {int(row["vmid"]): row for row in expect(rows, list)}
 

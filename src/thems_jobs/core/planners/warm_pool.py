@@ -11,7 +11,7 @@ from thems_jobs.core.certificate import MTLS_VALIDITY_S
 from thems_jobs.core.facts import Facts, Machine, Phase, parse_build_time, parse_machine_number
 from thems_jobs.core.machines import idle
 from thems_jobs.core.machines.capacity import compute_free_capacity, compute_targets
-from thems_jobs.core.machines.identity import find_tier
+from thems_jobs.core.machines.identity import find_tier, list_unreachable_vms
 from thems_jobs.core.machines.lifecycle import RESERVE_KEY, plan_standby
 from thems_jobs.core.plan import Action, Change, Dependency, Plan, PlanFragment, Step, estimate_step_s, merge_fragments
 from thems_jobs.core.planners import predict, shoppers
@@ -130,6 +130,8 @@ def _plan_refill(platform: Platform, facts: Facts, events: Sequence[Event], at: 
         there = len(facts.list_machines(name)) - len(_unfinished(facts, usages[name], name))
         if wanted[name] > tier.baseline:
             later.append(f"{name} is refilled after the active event")
+        elif there < wanted[name] <= there + sum(vm.runs for vm in list_unreachable_vms(platform, facts, name)):
+            later.append(f"{name} is refilled when all its VMs are reachable")
         elif there < wanted[name]:
             later.append(f"{name} has too few serving VMs: thems-jobs provision {name}")
         elif counts[name] or facts.list_standby(name):

@@ -107,7 +107,7 @@ def _observe_all(
     ]
     resources = proxmox.fetch_resources(partitioned)  # also finds the record
     if before is None:
-        resources = _query_nodes_directly(platform, clients, resources)
+        resources = query_nodes_directly(platform, clients, resources)
     token_ends_at = before.token_expires_at if before else _read_token_expiry(clients)
     if before is None or not before.quorate:
         quorate, known = in_parallel(lambda call: call(), (proxmox.is_quorate, clients.read_record))
@@ -179,7 +179,7 @@ def _read_token_expiry(clients: Clients) -> float:
     return (token.ends_at or 0.0) if token else 0.0
 
 
-def _query_nodes_directly(platform: Platform, clients: Clients, resources: Resources) -> Resources:
+def query_nodes_directly(platform: Platform, clients: Clients, resources: Resources) -> Resources:
     """Return the resources with the platform's nodes marked if they are reported online but do not respond."""
     managed = sorted({vm.node for vm in resources.vms if vm.pool == platform.proxmox.pool})
     online = [name for name in managed if name in resources.nodes and resources.nodes[name].online]

@@ -42,12 +42,14 @@ RUN_LOG_FIELDS = {"machine": "jobs", "app": "thems-jobs"}
 
 def find_reachable(platform: Platform, clients: Clients, tier: str) -> dict[str, str]:
     """Return {name: IP address} for a tier's running VMs whose host key can be read, and trust those keys."""
-    found = dict[str, str]()
-    for row in clients.proxmox.fetch_resources().vms:
+    found, resources = dict[str, str](), clients.proxmox.fetch_resources()
+    for row in resources.vms:
         managed = row.pool == platform.proxmox.pool and not row.template and row.status == "running"
-        if managed and find_tier(platform, row.name) == tier and (key := clients.read_host_key(row.node, row.vmid)):
-            found[row.name] = get_address(platform, row.name)
-            clients.ssh.trust_host_keys({found[row.name]: key})
+        if managed and find_tier(platform, row.name) == tier and resources.nodes[row.node].is_reachable:
+            with suppress(Unreachable):  # its node hangs; the tier's other VMs still count
+                if key := clients.read_host_key(row.node, row.vmid):
+                    found[row.name] = get_address(platform, row.name)
+                    clients.ssh.trust_host_keys({found[row.name]: key})
     return found
 
 
@@ -56,7 +58,7 @@ def open_logs(platform: Platform, clients: Clients) -> Logs:
     tier = platform.logs.tier if platform.logs else ""
     for name, address in find_reachable(platform, clients, tier).items():
         return Logs(clients.ssh, name, address)
-    raise Unreachable(f"tier {tier}", "the log server is not running.")
+    raise Unreachable(f"tier {tier}", "the log server is not running, or its node does not respond.")
 
 
 def log_outcome(platform: Platform, clients: Clients, outcome: Outcome) -> Outcome:
