@@ -34,7 +34,7 @@ needs-test:
 	@echo "Two parts run at a time; each prints its output when it ends."
 	@why=$$(sh resources/bootstrap/machines.sh) || echo "$$why The other parts run with the installed packages."
 
-check: venv-dev check-php ## lint and types: ruff, mypy strict, ansible-lint, shellcheck, and check-php
+check: venv-dev check-php ## lint and types: ruff, mypy, ansible-lint, shellcheck, and check-php
 	.venv/bin/ruff check .
 	.venv/bin/ruff format --check .
 	.venv/bin/mypy

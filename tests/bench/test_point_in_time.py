@@ -47,17 +47,22 @@ def place_orders(shop: ArchivingShop, count: int) -> int:
     """Have two shoppers order without a pause. Return the number of orders."""
     orders, stop = Orders(), threading.Event()
 
-    def shop() -> None:
+    def buy() -> None:
         with use_network(shop.layout.netns):
             run_shopper(shop.layout, stop, orders, 0)
 
+    def is_over() -> bool:
+        assert len(orders.acknowledged) >= count or any(shopper.done() for shopper in shoppers), orders.failures
+        return True
+
     with ThreadPoolExecutor(2) as pool:
-        for _ in range(2):
-            pool.submit(shop)
+        shoppers = [pool.submit(buy) for _ in range(2)]
         try:
-            eventually(lambda: len(orders.acknowledged) >= count, f"too few orders: {orders.failures}", 900)
+            eventually(is_over, "too few orders", 900)
         finally:
             stop.set()
+    for shopper in shoppers:
+        shopper.result()
     return len(orders.acknowledged)
 
 

@@ -17,7 +17,7 @@ import yaml
 
 from tests.lab.real_lab import connect, start_lab
 from tests.support.sampling import sample
-from thems_jobs.core.record import LIMIT
+from thems_jobs.core.notes import LIMIT
 from thems_jobs.lab.layout import LabLayout
 
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(3600)]

@@ -16,7 +16,7 @@ from pathlib import Path
 import requests
 import trustme
 from minio import Minio, MinioAdmin
-from minio.credentials import StaticProvider
+from minio.credentials.providers import StaticProvider
 from urllib3.exceptions import InsecureRequestWarning
 
 from tests.support.conda_programs import install_package

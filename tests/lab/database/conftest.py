@@ -11,7 +11,7 @@ from tests.lab.stages import restore
 @pytest.fixture(scope="module")
 def database_shop(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[DatabaseShop]:
     """The platform with its database tier. It has WordPress if a selected test of the file needs `installed`."""
-    tests = [item for item in request.session.items if item.path == request.path]
+    tests = [item for item in request.session.items if isinstance(item, pytest.Function) and item.path == request.path]
     stage = "wordpress" if any("installed" in test.fixturenames for test in tests) else "database"
     with restore(stage, tmp_path_factory.mktemp("shop")) as shop:
         yield shop
