@@ -40,7 +40,7 @@ def test_a_build_that_is_killed_again_and_again_ends_with_both_templates_on_two_
     for number, (line, how) in enumerate([("create ok", signal.SIGKILL), ("await-boot ok", signal.SIGTERM)]):
         log = tmp_path / f"{number}.log"
         run = build(lab, log)
-        eventually(lambda log=log, line=line: line in log.read_text(), f"a run comes to {line}", 60)  # type: ignore[misc]
+        eventually(lambda log=log, line=line: line in log.read_text(), f"a run comes to {line}", 60)
         run.send_signal(how)
         assert run.wait(20) == (-9 if how is signal.SIGKILL else 143), log.read_text()
     last = tmp_path / "last.log"

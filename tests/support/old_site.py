@@ -151,7 +151,7 @@ class OldSite:
         return file
 
     def _read_version(self) -> str:
-        return re.findall(r"\$wp_version = '(.*)'", (self.root / "wp-includes/version.php").read_text())[0]  # type: ignore[no-any-return]
+        return re.findall(r"\$wp_version = '(.*)'", (self.root / "wp-includes/version.php").read_text())[0]
 
 
 @contextmanager

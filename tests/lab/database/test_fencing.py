@@ -45,7 +45,7 @@ def readers(shop: DatabaseShop) -> Iterator[list[Vm]]:
         found = [vm for ((writer,),) in [cursor.fetchall()] for vm in shop.tier("db") if vm.name != writer]
     for vm in found:
         run(shop, vm, "systemctl restart clustercheck")
-        eventually(lambda vm=vm: check(shop, vm, "/reader") == "reader", f"{vm.name} serves no reads", 60)  # type: ignore[misc]
+        eventually(lambda vm=vm: check(shop, vm, "/reader") == "reader", f"{vm.name} serves no reads", 60)
     yield found
     for vm in found:
         run(shop, vm, RELEASE)
@@ -81,7 +81,7 @@ def test_no_member_is_fenced_if_that_would_lose_quorum(shop: DatabaseShop, reade
         for vm in readers:
             run(shop, vm, STOP_APPLIERS)
         for vm in readers:
-            said = eventually(lambda vm=vm: read_journal(shop, vm, "clustercheck"), "no decision", DECIDED_S)  # type: ignore[misc]
+            said = eventually(lambda vm=vm: read_journal(shop, vm, "clustercheck"), "no decision", DECIDED_S)
             assert re.match("not fencing this member, although replication lags .* a quorum needs 2", said), said
         orders.wait_for_more()
         for vm in readers:
