@@ -17,10 +17,11 @@ from tests.support.balancer_lab import render, role_defaults
 from tests.support.go_programs import fetch_pinned
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
-from thems_jobs.clients.proxmox.responses import VmRow
+from thems_jobs.clients.proxmox.responses import Resources, VmRow
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.clock import SystemClock
 from thems_jobs.core.binaries import VICTORIA_LOGS
+from thems_jobs.core.facts import Node
 from thems_jobs.core.logs import Line
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.ops.clients import Clients
@@ -95,7 +96,7 @@ def clients_of(store: LogStore, platform: Platform, folder: Path, monkeypatch: p
         for number, name in enumerate(("shop-monitor-1", "shop-web-1"))
     ]
     proxmox: Any = SimpleNamespace(
-        fetch_resources=lambda: SimpleNamespace(vms=rows),
+        fetch_resources=lambda: Resources(tuple(rows), {"pve1": Node("pve1", online=True)}, ()),
         read_guest_file=lambda _node, _vmid, _path: "ssh-ed25519 AAAA",
     )
     unused: Any = None
