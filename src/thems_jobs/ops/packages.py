@@ -43,17 +43,20 @@ def fetch_latest_update_time(platform: Platform, tier: str, clients: Clients, re
     serving. Raise the first error if the refresh fails on all VMs. All are refreshed, because the rollout makes another
     VM the oldest: that one must not take the same update for a newer one.
     """
-    errors, times = list[ThemsError](), list[float]()
-    for machine in _serving(platform, tier, clients, resources):
-        clients.ssh.trust_host_keys({machine.address: machine.host_key})
+
+    def refresh(machine: Machine) -> float | ThemsError:
         try:
             pending = clients.packages.refresh(machine.name, machine.address).pending
         except (StepFailed, Refused, Unreachable) as error:
-            errors.append(error)
-            continue
-        times.append(max((max(update.since, update.version_since) for update in pending.values()), default=0.0))
-    if errors and not times:
-        raise errors[0]
+            return error
+        return max((max(update.since, update.version_since) for update in pending.values()), default=0.0)
+
+    machines = _serving(platform, tier, clients, resources)
+    clients.ssh.trust_host_keys({machine.address: machine.host_key for machine in machines})
+    results = clients.clock.map_parallel(refresh, machines)
+    times = [result for result in results if not isinstance(result, ThemsError)]
+    if results and not times:
+        raise results[0]
     return next(iter(times), 0.0)
 
 
