@@ -245,6 +245,14 @@ def test_an_upgrade_that_fails_before_its_first_change_is_refused(tier: Tier, da
     assert tier.serving.versions == {"web": "1.1"}
 
 
+def test_a_resumed_upgrade_that_fails_does_not_claim_that_nothing_changed(tier: Tier) -> None:
+    tier.begin(Package("web", "1.0"))
+    tier.serving.ask("upgrade", template := tier.bake(Package("web", "1.1")))
+    (tier.serving.path / "var/lib/dpkg/status").write_text("deb\n")
+    with pytest.raises(StepFailed, match="upgrade of its packages failed"):
+        tier.serving.ask("upgrade", template)
+
+
 def test_packages_that_cannot_be_rolled_back_are_reported(tier: Tier) -> None:
     tier.begin(Package("web", "1.0"), Package("other", "1"))
     template = tier.bake(Package("web", "1.1"), Package("other", "2"))

@@ -16,7 +16,7 @@ from thems_vm.common.errors import BUSY, Failure
 from thems_vm.common.locks import hold_lock
 from thems_vm.common.output import print_result
 from thems_vm.system.packages.apt import ROOT
-from thems_vm.system.packages.lists import compare, offer, read_offered, read_template, record, refresh, show
+from thems_vm.system.packages.lists import compare, offer, read_list, read_offered, read_template, record, refresh, show
 from thems_vm.system.packages.upgrade import prepare, revert, upgrade
 
 LOCK = ROOT / "run/lock/thems-packages"
@@ -33,7 +33,7 @@ COMMANDS: dict[str, tuple[Callable[[], object], str]] = {
     "offer": (offer, "store a newer template's package list from stdin"),
     "offered": (read_offered, "print the package list that `offer` stored"),
     "compare": (compare, "list the packages that are older than in another VM's `show`, from stdin"),
-    "prepare": (lambda: {"changes": len(prepare()[1])}, "download the packages for the list on stdin"),
+    "prepare": (lambda: {"changes": len(prepare(read_list()))}, "download the packages for the list on stdin"),
     "upgrade": (upgrade, "install the versions of the package list on stdin"),
     "revert": (revert, "roll back the last upgrade"),
 }

@@ -42,9 +42,8 @@ SETTINGS = ("-o", f"DPkg::Lock::Timeout={APT_BUSY_S}", "-o", "DPkg::Use-Pty=0")
 APT = ("apt-get", "-q", "--yes", *NO_SOURCES, *NO_CACHE, *SETTINGS)
 
 
-def prepare() -> tuple[Json, Entries]:
-    """Download the packages for the list on stdin; return (list, changes). Raise PreconditionFailed if impossible."""
-    wanted = read_list()
+def prepare(wanted: Json) -> Entries:
+    """Download the packages for a list, and return those that change. Raise PreconditionFailed if impossible."""
     if wanted["release"] != read_codename():
         raise PreconditionFailed(f"the template has {wanted['release']}, this VM has {read_codename()}: replace the VM")
     if lower := find_downgrades(query_installed()[0], wanted["packages"]):
@@ -52,16 +51,21 @@ def prepare() -> tuple[Json, Entries]:
     changes = find_outdated(wanted)
     if missing := fetch(changes):
         raise PreconditionFailed(f"cannot be downloaded: {'; '.join(missing)}")
-    return wanted, changes
+    return changes
 
 
 def upgrade() -> UpgradeReport:
     """Install the versions of the package list on stdin. Packages that are not listed stay unchanged."""
+    wanted = read_list()
+    mark = hashlib.sha256(json.dumps(wanted, sort_keys=True).encode()).hexdigest()
     try:
         finish_interrupted()
-        wanted, changes = prepare()
-        before = record_rollback(wanted, changes)
-    except (CommandFailed, OSError) as error:  # a `revert` now would undo the previous upgrade
+        changes = prepare(wanted)
+        before = record_rollback(mark, changes)
+    except (CommandFailed, OSError) as error:
+        if read_json(BEFORE).get("upgrade") == mark:  # resumed, so packages may have changed
+            raise
+        # A `revert` now would undo the previous upgrade.
         raise PreconditionFailed(f"the upgrade cannot start: {error}") from error
     lost = fetch(before["packages"])
     output = install(changes) if changes else ""
@@ -74,9 +78,8 @@ def upgrade() -> UpgradeReport:
     return build_report(before["packages"], {name: wanted["packages"][name] for name in names}, lost, output)
 
 
-def record_rollback(wanted: Json, changes: Entries) -> Json:
+def record_rollback(mark: str, changes: Entries) -> Json:
     """Record and return what an upgrade will replace and add. A resumed upgrade keeps its first record."""
-    mark = hashlib.sha256(json.dumps(wanted, sort_keys=True).encode()).hexdigest()
     before = read_json(BEFORE)
     if before.get("upgrade") != mark:
         now, (_, broken) = describe()["packages"] if changes else {}, query_installed()
