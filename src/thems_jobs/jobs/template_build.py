@@ -55,7 +55,7 @@ from thems_jobs.ops.inventory.partial_templates import (
     find_running_build,
     observe_partial_template,
 )
-from thems_jobs.ops.inventory.storages import query_unreported
+from thems_jobs.ops.inventory.storages import fetch_with_storages
 from thems_jobs.ops.inventory.templates import (
     TAG,
     find_image_nodes,
@@ -152,20 +152,15 @@ def observe(
     if changed := copied | ended:
         return _observe_tiers(platform, parameters, clients, facts, sorted(changed))
     if scope.touched >= facts.machines.keys() and not scope.last:  # a gate is closed: Proxmox reports freed space late
-        return replace(facts, storages=_fetch_resources(platform, clients).storages)
+        return replace(facts, storages=fetch_with_storages(platform, clients.proxmox).storages)
     return facts
-
-
-def _fetch_resources(platform: Platform, clients: Clients) -> Resources:
-    resources = clients.proxmox.fetch_resources()
-    return replace(resources, storages=query_unreported(platform, clients.proxmox, resources.nodes, resources.storages))
 
 
 def _observe_tiers(
     platform: Platform, parameters: Parameters, clients: Clients, before: Facts | None, tiers: Sequence[str]
 ) -> Facts:
     """Observe these tiers. Keep the previous facts of the others, which may be in the middle of a step."""
-    resources = _fetch_resources(platform, clients)
+    resources = fetch_with_storages(platform, clients.proxmox)
     if before is None:
         resources = query_nodes_directly(platform, clients, resources)
     record = clients.read_record()

@@ -2,8 +2,10 @@
 
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 
 from thems_jobs.clients.proxmox import Proxmox
+from thems_jobs.clients.proxmox.responses import Resources
 from thems_jobs.core.facts import Node, NodeDegradation, Storage
 from thems_jobs.core.schema.platform import Platform
 
@@ -27,3 +29,9 @@ def query_unreported(
     with ThreadPoolExecutor() as pool:
         found = dict(zip(unreported, pool.map(proxmox.fetch_storage, unreported), strict=True))
     return tuple(found.get(storage) or storage for storage in storages)
+
+
+def fetch_with_storages(platform: Platform, proxmox: Proxmox) -> Resources:
+    """Return the cluster's resources, with the storages of `query_unreported`."""
+    resources = proxmox.fetch_resources()
+    return replace(resources, storages=query_unreported(platform, proxmox, resources.nodes, resources.storages))
