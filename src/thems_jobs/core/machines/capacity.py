@@ -62,8 +62,7 @@ def sort_for_removal(machines: Sequence[Machine], last: Collection[str] = ()) ->
     """
     placed = [machine for machine in machines if machine.phase is Phase.SERVING or machine.name in last]
     idle = [machine for machine in machines if machine.phase is not Phase.SERVING and machine.name not in last]
-    begun = {m.name for m in idle if m.begun}
-    order = sorted(idle, key=lambda m: (m.phase is not Phase.DRAINING, m.name in begun, -parse_machine_number(m.name)))
+    order = sorted(idle, key=lambda m: (m.phase is not Phase.DRAINING, m.begun, -parse_machine_number(m.name)))
     groups = {m.name: (m.name in last, is_serving(m) and m.reachable, m.was_locked) for m in placed}
     placed.sort(key=lambda m: (groups[m.name], -parse_machine_number(m.name)))
     left = Counter(machine.node for machine in placed)  # including those that go last
