@@ -5,6 +5,7 @@ The roots contain only the packages that a test creates. Maintainer scripts run 
 
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -239,7 +240,7 @@ def test_an_upgrade_that_fails_before_its_first_change_is_refused(tier: Tier, da
     file = tier.serving.path / damaged
     intact = file.read_text()
     file.write_text("deb\n")
-    with pytest.raises(Refused, match="the upgrade cannot start: "):
+    with pytest.raises(Refused, match=f"the upgrade cannot start: .*{re.escape(damaged)}"):
         tier.serving.ask("upgrade", newer)
     file.write_text(intact)
     assert tier.serving.versions == {"web": "1.1"}
