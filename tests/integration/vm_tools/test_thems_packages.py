@@ -254,6 +254,21 @@ def test_a_resumed_upgrade_that_fails_does_not_claim_that_nothing_changed(tier: 
         tier.serving.ask("upgrade", template)
 
 
+def test_a_resumed_upgrade_whose_download_fails_can_be_rolled_back(tier: Tier) -> None:
+    tier.begin(Package("web", "1.0"), Package("other", "1"))
+    starts = f"test ! -e {tier.serving.path}/refuses"
+    template = tier.bake(Package("web", "1.1", postinst=starts), Package("other", "2"))
+    (tier.serving.path / "refuses").touch()
+    with pytest.raises(StepFailed):
+        tier.serving.ask("upgrade", template)
+    tier.archive.remove("web", "1.1")
+    next((tier.serving.path / "var/cache/thems-packages").glob("web_1.1*")).unlink()
+    with pytest.raises(StepFailed, match="cannot resume: cannot be downloaded: web"):
+        tier.serving.ask("upgrade", template)
+    tier.serving.ask("revert")
+    assert tier.serving.versions == {"web": "1.0", "other": "1"}
+
+
 def test_packages_that_cannot_be_rolled_back_are_reported(tier: Tier) -> None:
     tier.begin(Package("web", "1.0"), Package("other", "1"))
     template = tier.bake(Package("web", "1.1"), Package("other", "2"))

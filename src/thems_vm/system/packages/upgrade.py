@@ -5,7 +5,7 @@ import json
 import re
 import subprocess
 
-from thems_vm.common.errors import CommandFailed, PreconditionFailed
+from thems_vm.common.errors import CommandFailed, Failure, PreconditionFailed
 from thems_vm.common.files import read_json
 from thems_vm.system.packages.apt import (
     FILES,
@@ -62,9 +62,9 @@ def upgrade() -> UpgradeReport:
         finish_interrupted()
         changes = prepare(wanted)
         before = record_rollback(mark, changes)
-    except (CommandFailed, OSError) as error:
-        if read_json(BEFORE).get("upgrade") == mark:  # resumed, so packages may have changed
-            raise
+    except (Failure, OSError) as error:
+        if read_json(BEFORE).get("upgrade") == mark:  # packages may have changed
+            raise CommandFailed(f"the upgrade cannot resume: {error}") from error
         # A `revert` now would undo the previous upgrade.
         raise PreconditionFailed(f"the upgrade cannot start: {error}") from error
     lost = fetch(before["packages"])
