@@ -21,6 +21,7 @@ from tests.lab.database_shop import DatabaseShop, with_database
 from tests.lab.real_lab import run_lab
 from tests.lab.shop import Run
 from tests.lab.wordpress_shop import Browser, edit, picture, releases, upload
+from tests.support.waiting import eventually
 from thems_jobs.lab.layout import BALANCERS, SHOP_NAME, SHOP_PORT
 from thems_jobs.netns import use_network
 
@@ -84,6 +85,7 @@ def rented(bench: Bench, shop: DatabaseShop) -> str:
     bench.play(USUAL_WAY / "make.yml", {"all": {"hosts": {}}}, variables)
     vm = next(vm for vm in bench.shop.vms() if vm.name == "rented")
     script = Path(__file__).with_name("rented.sh")
+    eventually(lambda: bench.shop.has_booted(vm), "the single server does not boot", 120)
     bench.shop.ssh(vm, "cat > rented.sh", given=script)
     archive = layout.directory / "releases" / f"{release}.tar.gz"
     bench.shop.ssh(vm, f"sudo sh rented.sh {release} http://{HOST}", given=archive)

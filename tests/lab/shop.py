@@ -343,6 +343,12 @@ class Shop:
         assert done.returncode == 0, f"{vm.name}: {command}: {done.stderr}"
         return done.stdout
 
+    def has_booted(self, vm: Vm) -> bool:
+        """Return whether a VM's guest agent responds. Assert that SSH then works."""
+        with suppress(LabError):
+            return self.ssh(vm, "true") == ""
+        return False
+
     def run_in_guest(self, vm: Vm, script: str) -> str:
         """Run a script as root through the guest agent, which needs neither the network nor free disk space."""
         return self.client.run_in_guest(f"/nodes/{vm.node}/qemu/{vm.vmid}", ["sh", "-c", script])

@@ -10,7 +10,7 @@ import shlex
 import shutil
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -21,13 +21,12 @@ import requests
 import yaml
 
 from tests.lab.real_lab import connect
-from tests.lab.shop import Shop, Vm
+from tests.lab.shop import Shop
 from tests.lab.terminal import Terminal, empty_cluster
 from tests.lab.tutorials import read_commands
 from tests.payu.fake_payu import PayU, payu_server
 from tests.payu.shops import describe_keys
 from tests.support.waiting import eventually
-from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 from thems_jobs.lab.layout import ROUTER_ADDRESS, LabLayout
 from thems_jobs.netns import use_network
@@ -130,14 +129,8 @@ def cut_power(shop: Shop) -> None:
     for offline in (True, False):
         for node in sorted({vm.node for vm in running}):
             shop.fault(do="node", node=node, offline=offline)
-
-    def has_booted(vm: Vm) -> bool:
-        with suppress(LabError):
-            return shop.ssh(vm, "true") == ""
-        return False
-
     for vm in running:
-        eventually(partial(has_booted, vm), f"{vm.name} does not boot", 300)
+        eventually(partial(shop.has_booted, vm), f"{vm.name} does not boot", 300)
 
 
 @pytest.mark.nightly

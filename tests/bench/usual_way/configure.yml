@@ -18,6 +18,9 @@
         name: web
         tasks_from: converge
 
+    - name: Start the services
+      ansible.builtin.include_tasks: "{{ playbooks }}/tasks/start.yml"
+
     - name: Apply what changed
       ansible.builtin.meta: flush_handlers
 
