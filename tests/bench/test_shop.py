@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from statistics import median
+from urllib.parse import urlsplit
 
 import pytest
 import requests
@@ -22,10 +23,8 @@ from tests.lab.real_lab import run_lab
 from tests.lab.shop import Run
 from tests.lab.wordpress_shop import Browser, edit, picture, releases, upload
 from tests.support.waiting import eventually
-from thems_jobs.lab.layout import BALANCERS, SHOP_NAME, SHOP_PORT
+from thems_jobs.lab.layout import BALANCERS
 from thems_jobs.netns import use_network
-
-HOST = f"{SHOP_NAME}:{SHOP_PORT}"
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(2400)]
 
@@ -45,16 +44,22 @@ def shop(bench: Bench) -> Iterator[DatabaseShop]:
         shop.forget_shop()
 
 
+@pytest.fixture(scope="module")
+def host(shop: DatabaseShop) -> str:
+    """The shop's Host header. Its port depends on how many labs are running."""
+    return urlsplit(shop.layout.shop).netloc
+
+
 def seconds_of_new_machine(run: Run) -> float:
     """Return the total seconds of the steps for a run's one new web server."""
     steps = {step["action"]: step for step in run.report["steps"] if step["target"].startswith("shop-web-")}
     return sum(steps[action]["seconds"] for action in steps)
 
 
-def order(address: str) -> None:
+def order(host: str, address: str) -> None:
     """Browse, fill the cart and order, as one customer."""
     visitor, url = requests.Session(), f"http://{address}"
-    visitor.headers["Host"] = HOST
+    visitor.headers["Host"] = host
     assert "dress" in visitor.get(f"{url}/", timeout=30).text
     visitor.post(f"{url}/", data={"thems": "add", "product": "dress"}, allow_redirects=False, timeout=30)
     token = re.search('name="token" value="([0-9a-f]{32})"', visitor.get(f"{url}/cart/", timeout=30).text)
@@ -64,10 +69,10 @@ def order(address: str) -> None:
     assert "order=" in done.headers["Location"], done.headers
 
 
-def timed(address: str) -> float:
+def timed(host: str, address: str) -> float:
     """Return how many seconds an order took."""
     began = time.monotonic()
-    order(address)
+    order(host, address)
     return time.monotonic() - began
 
 
@@ -88,7 +93,7 @@ def rented(bench: Bench, shop: DatabaseShop) -> str:
     eventually(lambda: bench.shop.has_booted(vm), "the single server does not boot", 120)
     bench.shop.ssh(vm, "cat > rented.sh", given=script)
     archive = layout.directory / "releases" / f"{release}.tar.gz"
-    bench.shop.ssh(vm, f"sudo sh rented.sh {release} http://{HOST}", given=archive)
+    bench.shop.ssh(vm, f"sudo sh rented.sh {release} {layout.shop}", given=archive)
     return address
 
 
@@ -107,21 +112,21 @@ def test_a_new_vm_takes_hardly_longer_with_a_release(shop: DatabaseShop, tell: T
     assert more <= AIM_MORE_S
 
 
-def test_an_order_against_one_rented_vm(shop: DatabaseShop, rented: str, tell: Tell) -> None:
+def test_an_order_against_one_rented_vm(shop: DatabaseShop, rented: str, host: str, tell: Tell) -> None:
     places = {BALANCERS[0]: list[float](), rented: list[float]()}
     with use_network(shop.layout.netns):
         for _ in range(ROUNDS):
             for address, took in places.items():
-                took.append(timed(address))
+                took.append(timed(host, address))
     ours, theirs = (median(took) for took in places.values())
     tell(f"an order: {ours * 1000:.0f} ms = {ours / theirs:.2f} × one rented VM; aim ≤ {AIM_ORDER:g}")
     assert ours <= AIM_ORDER * theirs * NOISE
 
 
-def pages_per_s(url: str, *headers: str) -> float:
+def pages_per_s(host: str, url: str, *headers: str) -> float:
     """Request a page over 16 connections at full speed; return the responses per second."""
     command = ["wrk", "--threads", "1", "--connections", "16", "--duration", f"{LOOK_S}s", "--timeout", "20s"]
-    command += [word for header in (f"Host: {HOST}", *headers) for word in ("--header", header)]
+    command += [word for header in (f"Host: {host}", *headers) for word in ("--header", header)]
     said = subprocess.run([*command, url], capture_output=True, text=True, check=True).stdout
     assert "Non-2xx" not in said, said
     count = re.search(r"Requests/sec: +([0-9.]+)", said)
@@ -130,7 +135,7 @@ def pages_per_s(url: str, *headers: str) -> float:
 
 
 @contextmanager
-def lookers(address: str, count: int) -> Iterator[None]:
+def lookers(host: str, address: str, count: int) -> Iterator[None]:
     """Simulate `count` anonymous visitors, each requesting a page per second, in one thread."""
     done = threading.Event()
 
@@ -139,7 +144,7 @@ def lookers(address: str, count: int) -> Iterator[None]:
         for person in itertools.cycle(people):
             if done.wait(1 / count):
                 return
-            person.request("GET", "/", headers={"Host": HOST})
+            person.request("GET", "/", headers={"Host": host})
             person.getresponse().read()
 
     looking = threading.Thread(target=look)
@@ -151,20 +156,22 @@ def lookers(address: str, count: int) -> Iterator[None]:
         looking.join()
 
 
-def test_cached_pages_and_orders_under_load(bench: Bench, shop: DatabaseShop, rented: str, tell: Tell) -> None:
+def test_cached_pages_and_orders_under_load(
+    bench: Bench, shop: DatabaseShop, rented: str, host: str, tell: Tell
+) -> None:
     """The rented server serves the page as a static file, as common cache plugins do."""
     vm = next(vm for vm in bench.shop.vms() if vm.name == "rented")
-    page = f"curl -s -H 'Host: {HOST}' http://127.0.0.1/"
+    page = f"curl -s -H 'Host: {host}' http://127.0.0.1/"
     bench.shop.ssh(vm, f'sudo sh -c "{page} > /srv/shop/current/page.html"')
     platform = shop.platform_with({"balancing.page_cache_ttl_s": 10})
     shop.run("provision", "balancer", "--yes", platform=platform)
     with use_network(shop.layout.netns):
         url = f"http://{BALANCERS[0]}/"
-        memory, built = pages_per_s(url), pages_per_s(url, "Cookie: thems_cart=none")
-        file = pages_per_s(f"http://{rented}/page.html")
-        alone = median(timed(BALANCERS[0]) for _ in range(ROUNDS))
-        with lookers(BALANCERS[0], 50):
-            crowded = median(timed(BALANCERS[0]) for _ in range(ROUNDS))
+        memory, built = pages_per_s(host, url), pages_per_s(host, url, "Cookie: thems_cart=none")
+        file = pages_per_s(host, f"http://{rented}/page.html")
+        alone = median(timed(host, BALANCERS[0]) for _ in range(ROUNDS))
+        with lookers(host, BALANCERS[0], 50):
+            crowded = median(timed(host, BALANCERS[0]) for _ in range(ROUNDS))
     tell(
         f"pages in a second: {memory:.0f} cached = {memory / built:.0f} × those that PHP makes ({built:.0f}) = "
         f"{memory / file:.2f} × files from Apache ({file:.0f}); aim ≥ {AIM_MEMORY} × PHP"
