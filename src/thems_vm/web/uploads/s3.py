@@ -51,7 +51,7 @@ class Store:
         self.host, self.region = host or self.address, region or "us-east-1"
         self.secret = self.read_secrets()[0]
         self.local = threading.local()
-        # When a storage node dies, writes block for up to 45 s, and listings for 20 s (SeaweedFS 4.48).
+        # When a storage node dies, writes block for 16 to 84 s, and listings for 20 s (SeaweedFS 4.48).
         # A PHP request may take 110 s.
         self.for_pages, self.for_uploads = Timeouts(5.0, 1.5), Timeouts(60.0, 5.0)
         # By path: writes that timed out and were retried on another node, but may still complete.
