@@ -54,7 +54,11 @@ def replaced_s(shop: Shop, tier: str, platform: Path | None = None) -> float:
 
 @pytest.fixture(scope="module")
 def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return install(EARLIER, tmp_path_factory.mktemp("earlier"))
+    """The earlier version, with one later fix: Proxmox lists the tokens of a user who has none as null."""
+    program = install(EARLIER, tmp_path_factory.mktemp("earlier"))
+    parser = program.parent / "src/thems_jobs/clients/proxmox/answers.py"
+    parser.write_text(parser.read_text().replace('user.get("tokens", ())', 'user.get("tokens") or ()'))
+    return program
 
 
 @pytest.fixture(scope="module")
