@@ -267,6 +267,8 @@ def test_a_resumed_upgrade_whose_download_fails_can_be_rolled_back(tier: Tier) -
         tier.serving.ask("upgrade", template)
     tier.serving.ask("revert")
     assert tier.serving.versions == {"web": "1.0", "other": "1"}
+    with pytest.raises(Refused, match="cannot start: cannot be downloaded: web"):  # nothing is left to resume
+        tier.serving.ask("upgrade", template)
 
 
 def test_packages_that_cannot_be_rolled_back_are_reported(tier: Tier) -> None:

@@ -108,6 +108,8 @@ def revert() -> UpgradeReport:
         run_apt(*APT, "remove", *removed)
     write_state(TEMPLATE, describe())
     lost += [f"{name} (half-installed)" for name in query_installed()[1] if name not in before["packages"]]
+    if not lost:  # nothing is left to resume; the rest of the record stays for a repeated rollback
+        write_state(BEFORE, {**before, "upgrade": ""})
     return build_report(now, {**changes, **{name: {"version": ""} for name in removed}}, lost, output)
 
 
