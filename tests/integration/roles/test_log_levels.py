@@ -116,6 +116,19 @@ def test_only_unplanned_failures_of_backends_are_errors(machines: LogMachines) -
     assert [(line["_msg"].strip(), is_error(line)) for line in lines] == [entry[1:] for entry in HAPROXY]
 
 
+@pytest.mark.parametrize(
+    ("event", "is_failure"), [("Starting haproxy", False), ("Reloading haproxy", False), ("Starting nginx", True)]
+)
+def test_the_first_check_may_precede_the_workers_announcement(tmp_path: Path, event: str, is_failure: bool) -> None:
+    machines = LogMachines(tmp_path)
+    try:
+        machines.journal("systemd", f"{event}.service - Load Balancer...", LOG_INFO, to="log")
+        machines.journal("haproxy", DOWN.format("store/victoria-logs"), LOG_ALERT, to="log")
+        assert [*map(is_error, read_spool(tmp_path / "thems" / "haproxy.json", 1))] == [is_failure]
+    finally:
+        machines.end_all()
+
+
 def test_the_ssh_probe_does_not_reset_its_connection(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """sshd logs a reset as an error."""
     with socket.create_server(("127.0.0.1", 0)) as server, ThreadPoolExecutor() as pool:
