@@ -3,13 +3,11 @@
 It takes over an hour and cannot be divided, so it is no shard of `make test-all`. It needs root.
 """
 
-import itertools
 import os
 import subprocess
 import sys
 import tempfile
 import time
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from tests.support.earlier_commits import check_out
@@ -43,17 +41,17 @@ def measure_s(checkout: Path, file: str, *options: str) -> float | None:
 
 
 def main() -> int:
-    """Warm both caches, then run the versions alternately, two labs at a time. Return 1 if a file failed."""
+    """Warm both caches, then run the versions alternately. Return 1 if a file failed."""
     if os.geteuid() != 0:  # the tests would be skipped, and their times compared
         print("Lab VMs need root. Run this with sudo.", file=sys.stderr)
         return 2
     FOLDER.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory() as scratch, ThreadPoolExecutor(2) as labs:
-        checkouts = (check_out(EARLIER, Path(scratch)), CHECKOUT)
-        if None in list(labs.map(lambda checkout: measure_s(checkout, FILES[0], "--setup-only"), checkouts)):
+    with tempfile.TemporaryDirectory() as scratch:
+        earlier = check_out(EARLIER, Path(scratch))
+        if not all(measure_s(checkout, FILES[0], "--setup-only") for checkout in (earlier, CHECKOUT)):
             return 1
-        seconds = list(labs.map(lambda run: measure_s(run[1], run[0]), itertools.product(FILES, checkouts)))
-    pairs = [(before, now) for before, now in zip(seconds[::2], seconds[1::2], strict=True) if before and now]
+        seconds = [(measure_s(earlier, file), measure_s(CHECKOUT, file)) for file in FILES]
+    pairs = [(before, now) for before, now in seconds if before and now]
     if pairs:
         before, now = map(sum, zip(*pairs, strict=True))
         print(f"{len(pairs)} files: {now:.0f} s, before {before:.0f} s: {now / before:.2f} ×; aim ≤ {AIM:g}")
