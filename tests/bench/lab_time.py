@@ -4,6 +4,7 @@ It takes over an hour and cannot be divided, so it is no shard of `make test-all
 """
 
 import os
+import socket
 import subprocess
 import sys
 import tempfile
@@ -12,6 +13,7 @@ from pathlib import Path
 
 from tests.support.earlier_commits import check_out
 from tests.support.sandbox import CHECKOUT
+from thems_jobs.lab.layout import SHOP_PORT
 
 EARLIER, AIM = "c752bf22", 0.5
 # They have the same tests in both versions.
@@ -45,6 +47,10 @@ def main() -> int:
     if os.geteuid() != 0:  # the tests would be skipped, and their times compared
         print("Lab VMs need root. Run this with sudo.", file=sys.stderr)
         return 2
+    with socket.socket() as probe:
+        if probe.connect_ex(("127.0.0.1", SHOP_PORT)) == 0:
+            print(f"Port {SHOP_PORT} is in use, so {EARLIER} would cache no templates. Stop that lab.", file=sys.stderr)
+            return 2
     FOLDER.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as scratch:
         earlier = check_out(EARLIER, Path(scratch))
