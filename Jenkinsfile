@@ -1,5 +1,6 @@
 // This repository's multibranch pipeline: lint, test and package; on main, also sync the Jenkins jobs.
-// The scheduled build of main runs all tests instead, which takes hours. Set WOOCOMMERCE on the agent.
+// The scheduled build of main runs all tests instead, and continues where the last one timed out.
+// Set WOOCOMMERCE on the agent.
 @Library('thems-jobs') _
 
 properties([pipelineTriggers(env.BRANCH_NAME == 'main' ? [cron('H 0 * * *')] : [])])
@@ -11,12 +12,13 @@ node('thems-jobs-ci') { // Debian 12 or 13, root: the tests start lab VMs
     timeout(time: nightly ? 23 : 2, unit: 'HOURS') {
         try {
             if (nightly) {
-                stage('Nightly tests') { sh('make test-all') }
+                stage('Nightly tests') { sh('cp .cache/results.json tests/ || true; make test-all') }
             } else {
                 stage('Test') { sh('make test') }
                 stage('Package') { sh('make package') }
             }
         } finally {
+            if (nightly) { sh('cp tests/results.json .cache/') } // the next checkout resets that file
             junit(testResults: '.cache/groovy-tests/surefire-reports/*.xml,.cache/test-all/*.xml',
                   allowEmptyResults: true)
             archiveArtifacts(artifacts: 'dist/*.whl,docs/reference/test-results.md', allowEmptyArchive: true)

@@ -13,7 +13,7 @@ export XDG_CACHE_HOME := $(CURDIR)/.cache
 unexport PYTHONDONTWRITEBYTECODE
 
 help: ## this list
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):[^#]*## /\1\t/' | expand -t 18
+	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):[^#]*## /\1\t/' | expand -t 18
 
 demo: ## build a shop in the lab and scale it for an event (without root, the VMs are simulated)
 	@resources/demo.sh
@@ -92,7 +92,7 @@ test-lab: venv-dev ## tests on lab VMs (root)
 	else echo "NOT RUN: tests/lab, which starts lab VMs. $$why"; fi
 	@echo "NOT RUN: the nightly tests: faults, recovery, upgrades, exhaustive runs; run: sudo make test-all"
 
-test-all: venv-dev packages-bench ## all tests and benchmarks, in shards; continues if stopped: make test-all WOOCOMMERCE=FOLDER (root, hours)
+test-all: venv-dev packages-bench ## all tests and benchmarks, in shards; continues if stopped: make test-all WOOCOMMERCE=FOLDER (root, over a day)
 	@$(if $(SHARDS),,$(MAKE) --no-print-directory check docs test-groovy test-payu test-python313 WOOCOMMERCE=)
 	@.venv/bin/python -m tests.support.run_all $(SHARDS)
 

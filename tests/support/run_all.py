@@ -4,6 +4,7 @@ Arguments select shards by a part of their name. Exit codes: 0 passed, 1 failed,
 """
 
 import hashlib
+import json
 import os
 import re
 import signal
@@ -15,13 +16,16 @@ from datetime import UTC, datetime
 from pytest import ExitCode  # noqa: PT013
 
 from tests.support import woocommerce
-from tests.support.results import PAGE, RESULTS, Result, judge, lacks_woocommerce, read_results, store_result
+from tests.support.results import PAGE, RESULTS, Result, judge, read_results, store_result
 from tests.support.sandbox import CHECKOUT
 from tests.support.shards import Shard, list_shards
 
 REPORTS = CHECKOUT / ".cache" / "test-all"
 EXIT_CODES = {"Passed": 0, "Failed": 1, "Incomplete": 3}
 PYTEST = (sys.executable, "-m", "pytest", "--timeout=3600", "-o", "junit_logging=system-out")
+ENDS_WITH_PARENT = ("setpriv", "--pdeathsig", "INT")  # after SIGHUP or SIGKILL, pytest still takes its lab down
+# With these, a shard would pass although it proved less.
+IGNORED = ("PYTEST_ADDOPTS", "THEMS_BENCH", "THEMS_SEEDS", "THEMS_SEED", "THEMS_EXAMPLES", "ORDERS", "RUSH_S")
 
 
 def identify_commit() -> str:
@@ -37,19 +41,21 @@ def identify_commit() -> str:
     return f"{commit}+{hashlib.sha256(changes).hexdigest()[:4]}" if changes else commit
 
 
-def is_due(shard: Shard, last: Result | None, commit: str) -> bool:
+def is_due(last: Result | None, commit: str) -> bool:
     """Return whether another run could tell more than the last."""
-    if last is None or last.commit != commit or last.failed:
+    if last is None or last.commit != commit or last.failed or last.lacks_precondition:
         return True
-    return lacks_woocommerce(shard, last) and bool(woocommerce.WOOCOMMERCE)
+    return woocommerce.describe_releases() not in ("", last.releases)
 
 
 def run_shard(shard: Shard) -> Result:
     """Run a shard. After SIGINT or SIGTERM, let pytest take its lab down, and raise KeyboardInterrupt."""
     report, began, commit = REPORTS / f"{re.sub('[/:]', '-', shard.name)}.xml", time.monotonic(), identify_commit()
     report.unlink(missing_ok=True)
-    command = [*PYTEST, f"--junitxml={report}", "-v" if ".py" in shard.name else "-q", *shard.arguments]
-    environment = {**os.environ, "THEMS_SWEEP": "whole", **dict(shard.environment)}
+    options = (f"--junitxml={report}", "-v" if ".py" in shard.name else "-q")
+    command = [*ENDS_WITH_PARENT, *PYTEST, *options, *shard.arguments]
+    environment = {name: value for name, value in os.environ.items() if name not in IGNORED}
+    environment |= {"THEMS_SWEEP": "whole", **dict(shard.environment)}
     # In its own process group, it gets exactly one SIGINT. A second one would interrupt its cleanup.
     with subprocess.Popen(command, cwd=CHECKOUT, env=environment, stdin=subprocess.DEVNULL, process_group=0) as tests:
         try:
@@ -59,23 +65,46 @@ def run_shard(shard: Shard) -> Result:
             tests.wait()
             raise
     result = Result(commit, datetime.now(UTC).isoformat(timespec="seconds"), round(time.monotonic() - began))
-    if report.exists() and report.stat().st_size:
+    result.releases = woocommerce.describe_releases()
+    if has_report := report.exists() and report.stat().st_size > 0:
         result.add_junit(report)
-    if code not in (ExitCode.OK, ExitCode.NO_TESTS_COLLECTED) and not result.failed:  # a split's last may be empty
-        result.failed.append(f"pytest exited with {code}")
+    is_finished = has_report and code in (ExitCode.OK, ExitCode.NO_TESTS_COLLECTED)  # a split's last may be empty
+    if not is_finished and not result.failed:
+        result.failed.append(f"pytest exited with {code}{'' if has_report else ' and wrote no report'}")
     return result
+
+
+def is_selected(shard: Shard, word: str) -> bool:
+    """Return whether the word is a part of the shard's path, or a file in its folder. ":1" does not select ":10"."""
+    word = word.removeprefix("tests/")
+    is_inside = f"tests/{word}".startswith(f"{shard.arguments[0]}/") and (RESULTS.parent / word).exists()
+    return is_inside or bool(re.search(rf"{re.escape(word)}(?!\d)", shard.name))
+
+
+def list_warnings(commit: str) -> list[str]:
+    """Return what the user should know before hours have passed."""
+    warnings = {f"{name} is ignored: every shard runs in full.": name in os.environ for name in IGNORED}
+    warnings["WOOCOMMERCE is not set. The run will be incomplete, and starts over with it."] = not woocommerce.RELEASES
+    warnings["There are uncommitted files: see git status. If they change, the run starts over."] = "+" in commit
+    return [sentence for sentence, applies in warnings.items() if applies]
 
 
 def main(words: list[str]) -> int:
     """Run the selected shards, or all. Return the exit code."""
-    shards = [one for one in list_shards(RESULTS.parent) if not words or any(word in one.name for word in words)]
-    unknown = [word for word in words if not any(word in shard.name for shard in shards)]
-    problems = [f"SHARDS: no shard matches {word}. Name a part of a path below tests/." for word in unknown]
+    shards = [one for one in list_shards(RESULTS.parent) if not words or any(is_selected(one, word) for word in words)]
+    unknown = [word for word in words if not any(is_selected(shard, word) for shard in shards)]
+    problems = [f"SHARDS: no shard matches {word}. {PAGE.relative_to(CHECKOUT)} lists them." for word in unknown]
     if problems := problems + woocommerce.list_problems():
         print(*problems, sep="\n", file=sys.stderr)
         return 2
-    commit, last = identify_commit(), read_results()
-    due = [shard for shard in shards if is_due(shard, last.get(shard.name), commit)]
+    try:
+        commit, last = identify_commit(), read_results()
+    except json.JSONDecodeError as error:
+        print(f"{RESULTS}:{error.lineno} is not JSON. After a merge conflict, keep either side.", file=sys.stderr)
+        return 2
+    due = [shard for shard in shards if is_due(last.get(shard.name), commit)]
+    for warning in list_warnings(commit):
+        print(warning, file=sys.stderr)
     print(f"{len(shards) - len(due)} of {len(shards)} shards have already passed on {commit}.")
     for number, shard in enumerate(sorted(due, key=lambda one: last[one.name].at if one.name in last else ""), 1):
         print(f"\nShard {number} of {len(due)}: {shard.name}", flush=True)

@@ -12,6 +12,8 @@ import pytest
 
 from tests.lab.stages import find_snapshots
 from tests.support import woocommerce
+from tests.support.results import PAGE
+from tests.support.run_all import is_selected
 from tests.support.sandbox import CHECKOUT
 from tests.support.shards import EXTERNAL, SPLITS, list_shards
 from tests.support.waiting import eventually
@@ -38,14 +40,20 @@ class Project:
         script = "git init -q && git add . && git -c user.name=a -c user.email=a@example.com commit -qm tests"
         subprocess.run(["sh", "-c", script], cwd=self.folder, check=True)
 
-    def start(self, *words: str, releases: Path | str = "") -> "subprocess.Popen[str]":
+    def unpack(self, version: str) -> None:
+        headers = (f"$wp_version = '{version}';", f" * Version: {version}", f"Version:      {version}")
+        for (name, file), header in zip(woocommerce.COMPONENTS.items(), headers, strict=True):
+            (path := self.folder / ".cache" / name / file).parent.mkdir(parents=True, exist_ok=True)
+            path.write_text(f"\n{header}\n")
+
+    def start(self, *words: str, **variables: str) -> "subprocess.Popen[str]":
         return subprocess.Popen(
             [sys.executable, "-m", "tests.support.run_all", *words], cwd=self.folder, text=True,
-            env=os.environ | {"WOOCOMMERCE": str(releases)}, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+            env=os.environ | {"WOOCOMMERCE": ".cache"} | variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
         )  # fmt: skip
 
-    def run(self, code: int, *words: str, releases: Path | str = "") -> str:
-        with self.start(*words, releases=releases) as process:
+    def run(self, code: int, *words: str, **variables: str) -> str:
+        with self.start(*words, **variables) as process:
             said, _ = process.communicate()
         assert process.returncode == code, said
         return said
@@ -61,7 +69,8 @@ def project(tmp_path: Path) -> Project:
         (tmp_path / folder).mkdir(parents=True)
     for file in (*COPIED, *(f"tests/support/{name}.py" for name in SUPPORT)):
         shutil.copy(CHECKOUT / file, tmp_path / file)
-    return Project(tmp_path)
+    (project := Project(tmp_path)).unpack("1.0")
+    return project
 
 
 def test_every_test_file_is_in_a_shard() -> None:
@@ -81,7 +90,9 @@ def test_a_stopped_run_cleans_up_and_continues_with_the_same_shard(project: Proj
         assert "The same command continues" in first.communicate()[0]
     assert (project.folder / ".cache/cleaned").exists()
     assert "**Incomplete.** 1 passed, 0 failed, 0 not run. 1 of 2 shards have no result." in project.page
+    assert "| `lab/test_b.py` | all | no result |" in project.page
     project.commit()  # only the results
+    (project.folder / "all.log").write_text("from tee")
     assert "Shard 1 of 1: lab/test_b.py" in project.run(0)
     assert "**Passed.** 2 passed" in project.page
 
@@ -90,10 +101,31 @@ def test_a_stopped_run_cleans_up_and_continues_with_the_same_shard(project: Proj
     assert "**Failed.** 1 passed, 1 failed, 0 not run. The results are from 2 commits." in project.page
 
 
+def test_a_killed_run_leaves_no_shard_running(project: Project) -> None:
+    project.commit(a=WAITS_ONCE)
+    with project.start() as run:
+        eventually((project.folder / ".cache/began").exists, "the shard does not start", 120)
+        run.kill()
+        run.communicate(timeout=120)  # until pytest has closed the pipe too
+    assert (project.folder / ".cache/cleaned").exists()
+
+
 def test_a_shard_that_dies_has_failed(project: Project) -> None:
-    project.commit(a="import os\ndef test_it(): os._exit(9)")
+    project.commit(a="import os\ndef test_it(): os._exit(0)")
     project.run(1)
-    assert "| `lab/test_a.py` | `pytest exited with 9` |" in project.page
+    assert "| `lab/test_a.py` | `pytest exited with 0 and wrote no report` |" in project.page
+
+
+def test_the_environment_cannot_deselect_a_failing_test(project: Project) -> None:
+    project.commit(a=f"{PASSES}\ndef test_red(): assert False")
+    assert "PYTEST_ADDOPTS is ignored" in project.run(1, PYTEST_ADDOPTS="-k test_it")
+
+
+def test_a_shard_that_lacked_a_precondition_is_incomplete_and_runs_again(project: Project) -> None:
+    project.commit(a=f"import os, pytest\n{PASSES}\ndef test_go(): os.getenv('HAS_GO') or pytest.skip('needs Go')")
+    assert "Some tests lacked a precondition." in project.run(3)
+    assert "| `lab/test_a.py` | 1 | needs Go |" in project.page
+    assert "Passed: 2 passed" in project.run(0, HAS_GO="1")
 
 
 def test_the_page_shows_what_a_failed_benchmark_measured(project: Project) -> None:
@@ -102,16 +134,40 @@ def test_the_page_shows_what_a_failed_benchmark_measured(project: Project) -> No
     assert "| `lab/test_a.py` | 2 s |" in project.page
 
 
-def test_without_woocommerce_the_run_is_incomplete(project: Project) -> None:
-    project.commit(a=f"import pytest\n{PASSES}\n@pytest.mark.woocommerce\ndef test_shop(): pass")
-    assert "Incomplete: 1 passed, 0 failed, 1 not run. WooCommerce was missing." in project.run(3)
-    folder = project.folder / ".cache"
-    mistakes = project.run(2, "tset", releases=folder)
+def test_a_result_stands_only_for_its_woocommerce(project: Project) -> None:
+    """Some tests fall back to the lab's small shop, so a skip is not the only sign."""
+    project.commit(a=PASSES)
+    assert "Incomplete: 1 passed, 0 failed, 0 not run. WooCommerce was missing." in project.run(3, WOOCOMMERCE="")
+    assert "Shard 1 of 1" in project.run(0)
+    assert "Shard 1 of 1" not in project.run(0)
+    project.unpack("1.1")
+    assert "Shard 1 of 1" in project.run(0)
+    assert "with wordpress 1.1, woocommerce 1.1, storefront 1.1." in project.page
+
+
+def test_bad_input_is_explained(project: Project) -> None:
+    project.commit(a=PASSES)
+    (project.folder / "tests/results.json").write_text("{\n<<<<<<< HEAD")
+    assert "results.json:2 is not JSON" in project.run(2)
+    (project.folder / ".cache/storefront/style.css").unlink()
+    mistakes = project.run(2, "tset")
     assert "no shard matches tset" in mistakes
-    assert f"{folder}/storefront is missing" in mistakes
-    for name in woocommerce.COMPONENTS:
-        (folder / name).mkdir()
-    assert "Passed: 2 passed" in project.run(0, releases=folder)
+    assert "storefront has no style.css" in mistakes
+
+
+@pytest.mark.parametrize(
+    ("word", "name"),
+    [
+        ("tests/lab/test_real_guest.py", "lab/test_real_guest.py"), ("unit/project/test_terms.py", "unit"),
+        ("fault_matrix.py:1", "lab/test_fault_matrix.py:1/13"),
+    ],
+)  # fmt: skip
+def test_a_path_selects_its_shard(word: str, name: str) -> None:
+    assert [shard.name for shard in list_shards(CHECKOUT / "tests") if is_selected(shard, word)] == [name]
+
+
+def test_the_readme_claims_no_more_than_the_page() -> None:
+    assert "**Passed.**" in PAGE.read_text() or "not yet fully passed" in (CHECKOUT / "README.md").read_text()
 
 
 def test_snapshots_outlast_midnight_but_not_a_day_or_a_change(tmp_path: Path) -> None:

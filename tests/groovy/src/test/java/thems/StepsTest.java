@@ -278,7 +278,7 @@ class StepsTest {
         controller.build(Files.readString(Controller.CHECKOUT.resolve("Jenkinsfile")));
         Step triggered = (Step) ((List<?>) controller.all("properties").get(0).get("value")).get(0);
         assertEquals(triggers, ((List<?>) triggered.get("value")).size());
-        assertTrue(controller.all("sh").stream().noneMatch(step -> step.text("value").equals("make test-all")));
+        assertTrue(controller.all("sh").stream().noneMatch(step -> step.text("value").contains("make test-all")));
     }
 
     @Test
@@ -288,7 +288,8 @@ class StepsTest {
                 "shortDescription", "Started by timer"));
         controller.build(Files.readString(Controller.CHECKOUT.resolve("Jenkinsfile")));
         assertNull(controller.ending);
-        assertEquals(List.of("make test-all"), controller.all("sh").stream().map(step -> step.text("value")).toList());
+        assertEquals(List.of("cp .cache/results.json tests/ || true; make test-all", "cp tests/results.json .cache/"),
+                controller.all("sh").stream().map(step -> step.text("value")).toList());
         assertEquals(1, controller.all("junit").size());
         assertEquals(0, agent.parameters.size());
     }
