@@ -22,9 +22,8 @@ if TYPE_CHECKING:
     from thems_jobs.clients.ssh import Ssh
 
 PROGRAM = "/usr/local/sbin/thems-packages"
-SHOW_S = 5.0  # usually takes 0.1 s
-OFFER_S = 30.0  # waits for the disk, which template builds keep busy
-RECORD_S = 60.0  # queries APT for the origin of every package
+STATUS_S = 5.0  # for a report, which can do without the response; `show` usually takes 0.1 s
+QUERY_S = 60.0  # for a job, whose template builds and APT updates keep the hosts busy
 REFRESH_S = 180.0  # APT times out on an unresponsive repository within two minutes
 UPGRADE_S = 1800.0  # enough for a large database server; the upgrade continues on the VM after a timeout
 CHANGES, QUERY_ATTEMPTS = ("prepare", "upgrade", "revert"), 3
@@ -36,9 +35,9 @@ class MachinePackages:
     def __init__(self, ssh: Ssh) -> None:
         self._ssh = ssh
 
-    def show(self, name: str, address: str) -> Packages:
+    def show(self, name: str, address: str, timeout_s: float = QUERY_S) -> Packages:
         """Return a VM's installed packages and pending upgrades, without contacting a repository or locking."""
-        with self._calling(name, address, "show", SHOW_S) as result:
+        with self._calling(name, address, "show", timeout_s) as result:
             return _packages(result)
 
     def refresh(self, name: str, address: str) -> Packages:
@@ -51,26 +50,26 @@ class MachinePackages:
 
         Raise Refused if that template has no package list.
         """
-        with self._calling(name, address, "template", SHOW_S) as result:
+        with self._calling(name, address, "template", QUERY_S) as result:
             return _list(result)
 
     def record(self, name: str, address: str, build: str) -> TemplatePackages:
         """Write and return the package list on a VM that is becoming the template `build`."""
-        with self._calling(name, address, "record", RECORD_S) as result:
+        with self._calling(name, address, "record", QUERY_S) as result:
             return _list({**result, "build": build})
 
     def offer(self, name: str, address: str, newer: TemplatePackages) -> None:
         """Store a newer template's package list on a VM, for itself and its peers."""
-        self._run(name, address, "offer", OFFER_S, newer.text)
+        self._run(name, address, "offer", QUERY_S, newer.text)
 
     def offered(self, name: str, address: str) -> TemplatePackages:
         """Return the package list last offered to a VM. Raise Refused if there is none."""
-        with self._calling(name, address, "offered", SHOW_S) as result:
+        with self._calling(name, address, "offered", QUERY_S) as result:
             return _list(result)
 
     def list_downgrades(self, name: str, address: str, other: Packages) -> list[str]:
         """Return "PACKAGE VERSION instead of VERSION" for each package that is older on this VM than on the `other`."""
-        with self._calling(name, address, "compare", RECORD_S, json.dumps({"installed": other.installed})) as result:
+        with self._calling(name, address, "compare", QUERY_S, json.dumps({"installed": other.installed})) as result:
             return parse_result(Comparison, result).downgrades
 
     def prepare(self, name: str, address: str, wanted: TemplatePackages) -> None:

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 
+from thems_jobs.clients.packages import STATUS_S
 from thems_jobs.clients.proxmox import Resources
 from thems_jobs.core.facts import Facts, Machine, Phase, Unknown
 from thems_jobs.core.job import StepResult
@@ -24,7 +25,7 @@ def fetch_security_updates(clients: Clients, facts: Facts) -> dict[str, Mapping[
 
     def query(machine: Machine) -> Packages | Unknown:
         try:
-            return clients.packages.show(machine.name, machine.address)
+            return clients.packages.show(machine.name, machine.address, STATUS_S)
         except ThemsError as error:
             return Unknown(error.detail)
 

@@ -19,7 +19,7 @@ import pytest
 from tests.support.vm_programs import find_program
 from tests.support.waiting import eventually
 from thems_jobs import resources
-from thems_jobs.clients.packages import PROGRAM, MachinePackages
+from thems_jobs.clients.packages import PROGRAM, STATUS_S, MachinePackages
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.clock import SystemClock
 from thems_jobs.core.facts import Facts, Machine, Unknown
@@ -166,6 +166,15 @@ def test_a_vm_gets_the_template_s_versions_and_nothing_newer(tier: Tier) -> None
     assert back.changed == {"web": ("1:1.1", "1:1.0"), "part": ("1", "")}
     assert tier.serving.versions == {"web": "1:1.0", "other": "5", "tool": "1"}
     assert tier.serving.ask("revert").changed == {}
+
+
+@pytest.mark.parametrize("query", ["refresh", "template"])
+def test_a_job_waits_longer_for_a_busy_vm_than_a_report(tier: Tier, tmp_path: Path, query: str) -> None:
+    """A night was refused because the APT updates of all VMs slowed down the query that follows them."""
+    tier.begin(Package("web", "1.0"))
+    program = tmp_path / "bin" / "ssh"
+    program.write_text(program.read_text().replace("exec sh", f"sleep {STATUS_S + 1}; exec sh"))
+    assert tier.serving.ask(query).release == "bookworm"
 
 
 def test_two_vms_of_one_template_have_one_digest(tier: Tier) -> None:
