@@ -251,7 +251,7 @@ class Shop:
         environment = {**os.environ, MARK: mark, "THEMS_PLATFORM": str(platform)}
         process = subprocess.Popen(
             command, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-            text=True, errors="replace", start_new_session=True,
+            text=True, errors="replace", start_new_session=True, cwd=self.folder,
         )  # fmt: skip
         run = Run(arguments, process, mark, report_dir, on_step)
         self.runs.append(run)

@@ -71,6 +71,8 @@ def run_shard(shard: Shard) -> Result:
     is_finished = has_report and code in (ExitCode.OK, ExitCode.NO_TESTS_COLLECTED)  # a split's last may be empty
     if not is_finished and not result.failed:
         result.failed.append(f"pytest exited with {code}{'' if has_report else ' and wrote no report'}")
+    if identify_commit() != commit:
+        result.failed.append("the checkout changed during the shard: see git status")
     return result
 
 

@@ -116,6 +116,12 @@ def test_a_shard_that_dies_has_failed(project: Project) -> None:
     assert "| `lab/test_a.py` | `pytest exited with 0 and wrote no report` |" in project.page
 
 
+def test_a_shard_that_leaves_a_file_in_the_checkout_has_failed(project: Project) -> None:
+    project.commit(a="import pathlib\ndef test_it(): pathlib.Path('plan.txt').touch()")
+    project.run(1)
+    assert "the checkout changed during the shard" in project.page
+
+
 def test_the_environment_cannot_deselect_a_failing_test(project: Project) -> None:
     project.commit(a=f"{PASSES}\ndef test_red(): assert False")
     assert "PYTEST_ADDOPTS is ignored" in project.run(1, PYTEST_ADDOPTS="-k test_it")
