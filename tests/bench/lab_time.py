@@ -22,6 +22,9 @@ FILES = (
     "test_node_down.py", "test_scale_under_load.py", "test_hung_vm.py", "test_os_rollback.py", "test_replace.py",
     "test_roles.py", "test_ip_conflicts.py",
 )  # fmt: skip
+# The earlier version downloads MinIO from inside the lab's closed network, and fails.
+LEFT_OUT = "tests/lab/test_roles.py::test_uploads_in_object_storage_are_mounted_for_php_only"
+PYTEST = (sys.executable, "-m", "pytest", "-v", "--durations=0", "--timeout=1800", f"--deselect={LEFT_OUT}")
 FOLDER = CHECKOUT / ".cache" / "lab-time"
 
 
@@ -32,7 +35,7 @@ def measure_s(checkout: Path, file: str, *options: str) -> float | None:
     version = "now" if checkout == CHECKOUT else EARLIER
     if version == EARLIER:  # the versions would evict each other's templates
         environment["THEMS_LAB_CACHE"] = str(FOLDER / "lab")
-    command = [sys.executable, "-m", "pytest", "-v", "--durations=0", "--timeout=1800", *options, f"tests/lab/{file}"]
+    command = [*PYTEST, *options, f"tests/lab/{file}"]
     log, began = FOLDER / f"{version}-{Path(file).stem}.log", time.monotonic()
     with log.open("w") as output:
         done = subprocess.run(command, cwd=checkout, env=environment, stdout=output, stderr=output, check=False)

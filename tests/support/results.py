@@ -44,7 +44,7 @@ class Result:
         """Count the tests in pytest's JUnit XML, which repeats a test that is retried or also fails in its teardown."""
         tree = ElementTree.parse(report)  # noqa: S314 - pytest wrote it
         self.measured += [one.attrib["value"] for one in tree.iterfind(".//property[@name='measured']")]
-        cases = tree.iter("testcase")
+        cases = tree.iterfind(".//testcase[@name]")  # an interrupted test has no name
         for (_, name), case in {(case.get("classname"), case.attrib["name"]): case for case in cases}.items():
             if case.find("failure") is not None or case.find("error") is not None:
                 self.failed.append(name)
