@@ -145,6 +145,12 @@ def test_the_page_shows_what_a_failed_benchmark_measured(project: Project) -> No
     assert "| `lab/test_a.py` | 2 s |" in project.page
 
 
+def test_without_woocommerce_the_run_is_incomplete(project: Project) -> None:
+    project.commit(a=f"import pytest\n{PASSES}\n@pytest.mark.woocommerce\ndef test_shop(): pass")
+    assert "Incomplete: 1 passed, 0 failed, 1 not run. WooCommerce was missing." in project.run(3, WOOCOMMERCE="")
+    assert "Passed: 2 passed" in project.run(0)
+
+
 def test_a_result_stands_only_for_its_woocommerce(project: Project) -> None:
     """Some tests fall back to the lab's small shop, so a skip is not the only sign."""
     project.commit(a=PASSES)
