@@ -77,7 +77,8 @@ def daily_report(
             platform, invocation, code, " ".join([summary, *problems]), started_at=started_at
         )
         run_log.log_run(platform, clients, outcome)
-    page.write_summary("\n".join([summary, *problems]), folder)
+    if invocation.report_dir:
+        page.write_summary("\n".join([summary, *problems]), folder)
     print(summary)
     print("\n".join([*problems, f"Report: {folder / 'report.html'}"]), file=sys.stderr)
     raise typer.Exit(int(code))

@@ -348,6 +348,9 @@ def test_the_command_writes_all_pages_and_says_what_is_missing(
     assert kept["outcome"] == "ok", "this run cannot be found in the logs"
     assert {path.name for path in folder.iterdir()} >= {"report.html", "visits.html", "day.css", "message.txt"}
     assert CliRunner().invoke(app, [*asked, "2999-12-01"]).exit_code != 0
+    monkeypatch.chdir(tmp_path)
+    assert CliRunner().invoke(app, ["daily-report", "--day", "2026-12-01"]).exit_code == 0
+    assert (Path("report.html").exists(), Path("plan.txt").exists()) == (True, False), "plan.txt is only for Jenkins"
     claim = Step(Action.CLAIM, "fair", note="ended, was web=4")
     store.take(
         [json.dumps({"_time": f"{int(begin)}000", "app": "thems-jobs", "event": "fair", "phase": "claimed"})], "jobs"
