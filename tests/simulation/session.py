@@ -405,7 +405,7 @@ class PackagesOfRun:
         release = self._session.world.release
         return TemplatePackages(release, {}, "", self._session.read(lambda: self._machines.offered(name, address)))
 
-    def show(self, name: str, address: str) -> Packages:
+    def show(self, name: str, address: str, _timeout_s: float = 0) -> Packages:
         self._session.read(lambda: self._machines.offered(name, address))
         return Packages("bookworm", {})
 

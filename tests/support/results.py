@@ -4,6 +4,7 @@ import fcntl
 import json
 import os
 import re
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
@@ -20,6 +21,19 @@ INTENDED_SKIPS = re.compile(
     r"make test-proxysql|does not run (proxysql|mysql)$|QUERY_MONITOR is not set"
     rf"|uses the real WooCommerce|stands in for WooCommerce|{woocommerce.MISSING}"
 )
+# By component, the shards behind what the README calls nightly. Each is a regular expression for their names.
+CLAIMS = {
+    "Debian 13": "^lab/.*_(upgrade|point_in_time)",
+    "`os-upgrade`": "^lab/test_nights",
+    "cloud-init": "^lab/test_(real_guest|first_day)",
+    "WordPress": "^lab/database/test_(wordpress|woocommerce)",
+    "SeaweedFS": "^lab/test_store|:seaweedfs",
+    "Zabbix": "^lab/.*_(fault_matrix|monitoring|zabbix|logs|alerts)",
+    "Percona": "^integration/roles",
+    "MinIO": "^lab/test_minio",
+    "`import`": "^lab/database/test_import",
+    "Autoscaling": "^lab/database/test_capacity|^bench/test_(autoscaling|load_test)",
+}
 
 
 @dataclass
@@ -33,6 +47,7 @@ class Result:
     failed: list[str] = field(default_factory=list)
     not_run: dict[str, int] = field(default_factory=dict)
     measured: list[str] = field(default_factory=list)  # the lines that its benchmarks printed
+    retried: list[str] = field(default_factory=list)  # the tests that passed only on a retry
     releases: str | None = None  # those in WOOCOMMERCE; "": it was not set; None: not recorded
 
     @property
@@ -44,8 +59,10 @@ class Result:
         """Count the tests in pytest's JUnit XML, which repeats a test that is retried or also fails in its teardown."""
         tree = ElementTree.parse(report)  # noqa: S314 - pytest wrote it
         self.measured += [one.attrib["value"] for one in tree.iterfind(".//property[@name='measured']")]
-        cases = tree.iterfind(".//testcase[@name]")  # an interrupted test has no name
-        for (_, name), case in {(case.get("classname"), case.attrib["name"]): case for case in cases}.items():
+        named = tree.iterfind(".//testcase[@name]")  # an interrupted test has no name
+        cases = [((case.get("classname"), case.attrib["name"]), case) for case in named]
+        attempts = Counter(test for test, _ in cases)
+        for (module, name), case in dict(cases).items():
             if case.find("failure") is not None or case.find("error") is not None:
                 self.failed.append(name)
             elif (skipped := case.find("skipped")) is not None:
@@ -53,6 +70,7 @@ class Result:
                 self.not_run[reason] = self.not_run.get(reason, 0) + 1
             else:
                 self.passed += 1
+                self.retried += [name] if attempts[module, name] > 1 else []
 
 
 def read_results() -> dict[str, Result]:
@@ -91,18 +109,27 @@ def judge(shards: Sequence[Shard], results: Mapping[str, Result]) -> tuple[str, 
     return "Failed" if failed else "Incomplete" if found or not passed else "Passed", " ".join([counts, *found])
 
 
+def match_claims(shards: Sequence[Shard]) -> dict[str, list[str]]:
+    """Return the names of the shards for each component in CLAIMS."""
+    return {claim: [one.name for one in shards if re.search(pattern, one.name)] for claim, pattern in CLAIMS.items()}
+
+
 def render_page() -> str:
     """Return test-results.md."""
     shards, stored = list_shards(RESULTS.parent), read_results()
     results = {shard.name: stored[shard.name] for shard in shards if shard.name in stored}
     verdict, why = judge(shards, results)
-    areas = [_summarize(area, shards, results) for area in dict.fromkeys(shard.area for shard in shards)]
+    areas = {area: [one.name for one in shards if one.area == area] for area in dict.fromkeys(s.area for s in shards)}
     not_run = [(f"`{shard.name}`", "all", "no result") for shard in shards if shard.name not in results]
     not_run += [(f"`{name}`", str(count), text) for name, one in results.items() for text, count in one.not_run.items()]
     measured = [(f"`{name}`", line) for name, one in results.items() for line in one.measured]
+    retried = [(f"`{name}`", f"`{test}`") for name, one in results.items() for test in one.retried]
+    counts = ("shards with a result", "passed", "failed", "not run")
     tables: dict[str, tuple[tuple[str, ...], list[tuple[str, ...]]]] = {
-        "Areas": (("area", "shards with a result", "passed", "failed", "not run"), areas),
+        "Areas": (("area", *counts), [_summarize(area, names, results) for area, names in areas.items()]),
+        "README claims": (("component", *counts), [_summarize(*one, results) for one in match_claims(shards).items()]),
         "Failed": (("shard", "test"), [(f"`{name}`", f"`{t}`") for name, one in results.items() for t in one.failed]),
+        "Passed on a retry": (("shard", "test"), retried),
         "Not run": (("shard", "tests", "reason"), not_run),
         "Shards": (("shard", "commit", "date", "minutes", "passed"), [_describe(*item) for item in results.items()]),
         "Benchmarks": (("shard", "measured"), measured),
@@ -125,11 +152,10 @@ def _describe_latest(results: Sequence[Result]) -> str:
     return f"The shards took {hours:.0f} hours. The latest ran on {last.at[:10]}, at commit {last.commit}{releases}."
 
 
-def _summarize(area: str, shards: Sequence[Shard], results: Mapping[str, Result]) -> tuple[str, ...]:
-    names = [shard.name for shard in shards if shard.area == area]
+def _summarize(title: str, names: Sequence[str], results: Mapping[str, Result]) -> tuple[str, ...]:
     rows = [(one.passed, len(one.failed), sum(one.not_run.values())) for name in names if (one := results.get(name))]
     counts = [f"{sum(column):,}" for column in zip(*rows, strict=True)] or ["", "", ""]
-    return area, f"{len(rows)} of {len(names)}", *counts
+    return title, f"{len(rows)} of {len(names)}", *counts
 
 
 def _describe(name: str, result: Result) -> tuple[str, ...]:

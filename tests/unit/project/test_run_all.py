@@ -139,6 +139,14 @@ def test_a_shard_that_lacked_a_precondition_is_incomplete_and_runs_again(project
     assert "Passed: 2 passed" in project.run(0, HAS_GO="1")
 
 
+def test_the_page_names_a_test_that_passed_only_on_a_retry(project: Project) -> None:
+    flaky = "@pytest.mark.load_sensitive(reason='load')\ndef test_flaky(tries=[1, 0]): assert tries.pop()"
+    project.commit(a=f"import pytest\n{PASSES}\n{flaky}")
+    assert "Passed: 2 passed" in project.run(0)
+    assert "| `lab/test_a.py` | `test_flaky` |" in project.page.partition("## Passed on a retry")[2]
+    assert "test_it" not in project.page
+
+
 def test_the_page_shows_what_a_failed_benchmark_measured(project: Project) -> None:
     project.commit(a="def test_it(record_testsuite_property): record_testsuite_property('measured', '2 s'); assert 0")
     project.run(1)
