@@ -29,7 +29,7 @@ CLAIMS = {
     "WordPress": "^lab/database/test_(wordpress|woocommerce)",
     "SeaweedFS": "^lab/test_store|:seaweedfs",
     "Zabbix": "^lab/.*_(fault_matrix|monitoring|zabbix|logs|alerts)",
-    "Percona": "^integration/roles",
+    "Percona (only on MySQL)": "^integration/roles",
     "MinIO": "^lab/test_minio",
     "`import`": "^lab/database/test_import",
     "Autoscaling": "^lab/database/test_capacity|^bench/test_(autoscaling|load_test)",

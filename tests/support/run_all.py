@@ -24,8 +24,11 @@ REPORTS = CHECKOUT / ".cache" / "test-all"
 EXIT_CODES = {"Passed": 0, "Failed": 1, "Incomplete": 3}
 PYTEST = (sys.executable, "-m", "pytest", "--timeout=3600", "-o", "junit_logging=system-out")
 ENDS_WITH_PARENT = ("setpriv", "--pdeathsig", "INT")  # after SIGHUP or SIGKILL, pytest still takes its lab down
-# With these, a shard would pass although it proved less.
-IGNORED = ("PYTEST_ADDOPTS", "THEMS_BENCH", "THEMS_SEEDS", "THEMS_SEED", "THEMS_EXAMPLES", "ORDERS", "RUSH_S")
+# With these, a shard would pass although it proved less, or something else.
+IGNORED = (
+    "PYTEST_ADDOPTS", "THEMS_BENCH", "THEMS_SEEDS", "THEMS_SEED", "THEMS_EXAMPLES", "ORDERS", "RUSH_S", "HPOS", "WEED",
+    "FROZEN_SECONDS", "GOLDEN", "WRITE_GOLDEN", "THEMS_TEST_EARLIER", "THEMS_TEST_LAB", "THEMS_TEST_PERCONA",
+)  # fmt: skip
 
 
 def identify_commit() -> str:
@@ -68,8 +71,8 @@ def run_shard(shard: Shard) -> Result:
     result.releases = woocommerce.describe_releases()
     if has_report := report.exists() and report.stat().st_size > 0:
         result.add_junit(report)
-    is_finished = has_report and code in (ExitCode.OK, ExitCode.NO_TESTS_COLLECTED)  # a split's last may be empty
-    if not is_finished and not result.failed:
+    is_skipped = code == ExitCode.NO_TESTS_COLLECTED and result.not_run  # its whole module
+    if not (result.failed or is_skipped or (has_report and code == ExitCode.OK)):
         result.failed.append(f"pytest exited with {code}{'' if has_report else ' and wrote no report'}")
     if identify_commit() != commit:
         result.failed.append("the checkout changed during the shard: see git status")
@@ -85,8 +88,10 @@ def is_selected(shard: Shard, word: str) -> bool:
 
 def list_warnings(commit: str) -> list[str]:
     """Return what the user should know before hours have passed."""
-    warnings = {f"{name} is ignored: every shard runs in full.": name in os.environ for name in IGNORED}
-    warnings["WOOCOMMERCE is not set. The run will be incomplete, and starts over with it."] = not woocommerce.RELEASES
+    warnings = {
+        f"{name} is ignored: every shard runs in full, with its defaults.": name in os.environ for name in IGNORED
+    }
+    warnings["WOOCOMMERCE is not set. Shards that run now stay incomplete."] = not woocommerce.RELEASES
     warnings["There are uncommitted files: see git status. If they change, the run starts over."] = "+" in commit
     return [sentence for sentence, applies in warnings.items() if applies]
 

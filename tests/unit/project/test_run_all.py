@@ -116,6 +116,11 @@ def test_a_shard_that_dies_has_failed(project: Project) -> None:
     assert "| `lab/test_a.py` | `pytest exited with 0 and wrote no report` |" in project.page
 
 
+def test_a_shard_without_tests_has_failed(project: Project) -> None:
+    project.commit(a=PASSES, b="")
+    assert "Failed: 1 passed, 1 failed" in project.run(1)
+
+
 def test_a_shard_whose_pytest_alone_is_interrupted_has_failed(project: Project) -> None:
     project.commit(a=f"{PASSES}\ndef test_next(): raise KeyboardInterrupt")
     assert "Failed: 1 passed, 1 failed" in project.run(1)
