@@ -47,6 +47,8 @@ def test_a_day_loses_no_request_and_wakes_nobody(shop: DatabaseShop, day: int) -
     print(*runs.values(), sep="\n")
     assert [job for job, run in runs.items() if run.code] == []
     assert [job for job in ("backup", "restore-test", "hourly-update") if not runs[job].steps] == [], "they had work"
+    stored = runs["backup"].report["message"].partition(" is stored")[0]
+    assert runs["restore-test"].report["message"].startswith(f"{stored} is verified")
     assert len(releases(shop) - before) == 1
     assert {vm.name for vm in shop.vms()} == machines, "a temporary VM is left"
     shop.expect_no_ringing_alert(began)

@@ -283,6 +283,7 @@ class Plan:
     in question would rejoin. `finding` is the result of a plan without steps, and `later` describes work left to
     another run. `notes` are shown to the approver. `for_event` is True if an event depends on this scheduled run.
     `repairs` are the keys of steps that no closed gate concerns; see `planners/repair.py`.
+    `done` is what a run has achieved when no step remains, for a job that leaves the tiers as they are.
     """
 
     steps: tuple[Step, ...] = ()
@@ -293,6 +294,7 @@ class Plan:
     checks: tuple[Condition, ...] = ()
     rejoin: Rejoin | None = None
     finding: str = ""
+    done: str = "everything is as declared"
     later: str = ""
     notes: tuple[str, ...] = ()
     for_event: bool = False

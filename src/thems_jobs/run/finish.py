@@ -84,7 +84,7 @@ def build_finished_result(run: Run, plan: Plan) -> RunResult:
     if run.yielding_to:
         message = f"Yielded to {_name_successor(run)}. Everything serves; the next run does the rest."
         return RunResult(ExitCode.OK, message, (), False)
-    text = _describe_tier_sizes(run.before, run.facts) or "everything is as declared"
+    text = _describe_tier_sizes(run.before, run.facts) or plan.done
     warnings = (*plan.warnings, *run.warnings)
     exit_code = ExitCode.DEGRADED if warnings else ExitCode.OK
     summary = [f"There are {len(warnings)} warnings."] if len(warnings) > 1 else [f"Warning: {one}" for one in warnings]

@@ -25,4 +25,5 @@ def plan(platform: Platform, facts: Facts) -> Plan:
         return Plan(refusals=(missing,))
     work = None if newest.proved_at else Step(Action.VERIFY_BACKUP, "", note=newest.name)
     plan = plan_temporary_vms(platform, facts, (settings.tier,), work, f"to verify backup {newest.name}")
-    return replace(plan, finding=f"Nothing to do: the latest backup, {newest.path}, is already verified.")
+    finding = f"Nothing to do: the latest backup, {newest.path}, is already verified."
+    return replace(plan, finding=finding, done=f"backup {newest.name} is verified")

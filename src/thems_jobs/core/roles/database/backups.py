@@ -31,7 +31,7 @@ def plan(platform: Platform, facts: Facts, since: float) -> Plan:
         raise ValueError("a backup needs database.cluster.backup")
     newest = facts.get(DatabaseFacts).backup
     if isinstance(newest, Backup) and since <= newest.at <= facts.at + MAX_CLOCK_SKEW_S:
-        return Plan(finding=f"Nothing to do: {newest.path} is recent enough.")
+        return Plan(finding=f"Nothing to do: {newest.path} is recent enough.", done=f"backup {newest.name} is stored")
     source = _source(platform, facts, ())
     refusals = gates.check_record(platform, facts)
     if not source:
