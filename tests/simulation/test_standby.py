@@ -11,13 +11,14 @@ from tests.simulation.world import Vm
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.job import Job, RefreshScope
 from thems_jobs.core.monitoring.findings import ExtraStatus, list_findings
-from thems_jobs.core.monitoring.problems import Problem
+from thems_jobs.core.monitoring.problems import Finding, Problem
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Plan
 from thems_jobs.core.planners.node_reboot import check_reboot
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.jobs import provision, scale
 from thems_jobs.ops.clients import Clients
+from thems_jobs.ops.monitoring.recheck import confirm_new_problems
 from thems_jobs.output.status import build_status_json
 
 TIERS = ("balancer", "proxy")
@@ -164,3 +165,20 @@ def test_the_holder_keeps_the_vip_if_its_peers_fail_after_they_were_observed(tie
     (drain,) = (step for step in outcome.steps if step.action == "drain")
     assert "it keeps the VIP" in drain.detail
     assert holder.running
+
+
+@pytest.mark.parametrize("lasts", [True, False])
+def test_even_without_a_run_only_a_fault_that_is_seen_twice_is_reported(lasts: bool) -> None:
+    schedule, holder, standby = make_pair("balancer", "FAULT")
+    facts, reported = observe(schedule), list[Finding]()
+    first = list_findings(schedule.platform, facts, ExtraStatus())
+    if not lasts:
+        standby.keepalived = holder.keepalived
+    second = list_findings(schedule.platform, observe(schedule), ExtraStatus())
+
+    def build(platform: Platform, clients: Clients) -> Job:
+        reported.extend(confirm_new_problems(clients, facts, first, [], lambda: second))
+        return replace(provision.job(platform, provision.Parameters(), clients), plan=lambda _facts: Plan())
+
+    run(schedule, Wish("zabbix-sync", build, ()))
+    assert any(isinstance(one, Problem) and one.subject == standby.name for one in reported) == lasts

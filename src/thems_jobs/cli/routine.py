@@ -44,7 +44,7 @@ def create_app(main: Callable[[], None]) -> typer.Typer:
         calendar: Annotated[
             Path | None, typer.Option(metavar="FILE", help="The event calendar. [default: ./events.yaml, if it exists]")
         ] = None,
-        once: Annotated[bool, typer.Option("--once", help="Run each job once, now.")] = False,
+        once: Annotated[bool, typer.Option("--once", help="Run each job once, in turn.")] = False,
     ) -> None:
         """Run the frequent jobs for ten minutes (for cron).
 
@@ -72,7 +72,8 @@ def create_app(main: Callable[[], None]) -> typer.Typer:
                 main()
 
             started_by, began_at_ms = invocation.started_by, f"{1000 * time.time():.0f}"
-            _run_routine(platform, invocation, list_tasks(platform, events, once), run_one, reports)
+            tasks = list_tasks(platform, events, once)
+            _run_routine(platform, invocation, [[task] for task in tasks] if once else [tasks], run_one, reports)
 
     return app
 
@@ -80,11 +81,11 @@ def create_app(main: Callable[[], None]) -> typer.Typer:
 def _run_routine(
     platform: "Platform",
     invocation: Invocation,
-    tasks: "Sequence[Task]",
+    batches: "Sequence[Sequence[Task]]",
     run_one: "Callable[[Task, int], None]",
     reports: Path,
 ) -> None:
-    """Run the tasks, write their summary to `reports`, and exit with the worst code."""
+    """Run the batches of tasks in turn, write their summary to `reports`, and exit with the worst code."""
     from thems_jobs.core.outcome import ExitCode
     from thems_jobs.core.routine import describe_lost_runs, rank_exit
     from thems_jobs.output.report import write_message
@@ -94,7 +95,8 @@ def _run_routine(
     _preload()
     signals, runs, notable = list[int](), list["TaskRun"](), list[tuple[int, str, Path]]()
     with handle_signals(lambda number, _: signals.append(number)):
-        for run in run_tasks(tasks, run_one, get_state_dir() / f"routine-{platform.name}", lambda: bool(signals)):
+        locks = get_state_dir() / f"routine-{platform.name}"
+        for run in (run for tasks in batches for run in run_tasks(tasks, run_one, locks, lambda: bool(signals))):
             runs.append(run)
             folder = reports / f"{run.task.name}-{run.number}"
             print(f"{folder.name} ended with exit code {run.code}.", file=sys.stderr, flush=True)

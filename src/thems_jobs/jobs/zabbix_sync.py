@@ -12,22 +12,14 @@ from thems_jobs.core.monitoring import missed_runs, triggers
 from thems_jobs.core.monitoring.findings import ExtraStatus, Warnings, list_findings
 from thems_jobs.core.monitoring.hosts import Changes
 from thems_jobs.core.monitoring.order_gap import WEEK_S, WEEKS, order_gap_warning
-from thems_jobs.core.monitoring.problems import (
-    PROBLEMS,
-    Finding,
-    Problem,
-    Unchecked,
-    confirm_findings,
-    has_new_problem,
-    plan_values,
-)
+from thems_jobs.core.monitoring.problems import PROBLEMS, Finding, Problem, Unchecked, plan_values
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import SHAPE_ERRORS, ThemsError, parsing_response
 from thems_jobs.ops.binlog_archive import observe_archive
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.inventory.disk_usage import find_disk_warnings
 from thems_jobs.ops.monitoring.logs import check_shipping, open_logs
-from thems_jobs.ops.monitoring.recheck import RECHECK_S, is_recheck_needed
+from thems_jobs.ops.monitoring.recheck import confirm_new_problems
 from thems_jobs.ops.monitoring.zabbix import open_zabbix, sync_hosts, sync_templates
 from thems_jobs.ops.roles.web import fetch_backlog
 from thems_jobs.ops.shop.php_scripts import run_on_web_servers
@@ -45,7 +37,7 @@ def run(
 ) -> tuple[Changes, list[Finding], list[str]]:
     """Sync the hosts and the problems, including the given vulnerability and expiry warnings.
 
-    During a run, a new problem must also show in later facts from `observe`, if that is given.
+    A new problem must also show in later facts from `observe`, if that is given.
     Return the host changes, the findings, and the values that Zabbix rejected.
     Raise ThemsError if Zabbix is unreachable.
     """
@@ -59,12 +51,10 @@ def run(
         return list_findings(platform, seen, collect_extra_status(platform, clients, seen, vulnerabilities, expiring))
 
     findings = check(facts)
-    is_new = has_new_problem(findings, zabbix.list_open_problems(platform.name))
-    if observe and is_new and is_recheck_needed(clients, facts):
-        clients.clock.wait([], RECHECK_S)
-        facts = observe()
-        findings = confirm_findings(findings, check(facts))
-    return changes, findings, report_findings(zabbix, platform.name, findings, facts.at)
+    if observe:
+        known = zabbix.list_open_problems(platform.name)
+        findings = confirm_new_problems(clients, facts, findings, known, lambda: check(observe()))
+    return changes, findings, report_findings(zabbix, platform.name, findings, clients.clock.now())
 
 
 def report_findings(zabbix: Zabbix, host: str, findings: Sequence[Finding], now: float) -> list[str]:

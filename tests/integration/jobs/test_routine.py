@@ -113,7 +113,8 @@ def test_the_command_names_every_problem(tmp_path: Path) -> None:
     ended = subprocess.run(line, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=120)
     message = (tmp_path / "report" / "message.txt").read_text()
     assert ended.returncode == 6, ended.stderr
-    for name in ("event-calendar", "return-to-baseline", "warm-pool", "galera-health"):
-        assert f"{name}: " in message
+    names = ("event-calendar", "return-to-baseline", "warm-pool", "galera-health")
+    places = [message.index(f"{name}: ") for name in names]
+    assert places == sorted(places), "with --once, they run in turn"
     assert "Git cannot be reached" in message
     assert not (tmp_path / "report" / "idle.txt").exists()
