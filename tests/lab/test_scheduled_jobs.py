@@ -49,7 +49,8 @@ def test_a_day_loses_no_request_and_wakes_nobody(shop: DatabaseShop, day: int) -
     assert [job for job in ("backup", "restore-test", "hourly-update") if not runs[job].steps] == [], "they had work"
     stored = runs["backup"].report["message"].partition(" is stored")[0]
     assert runs["restore-test"].report["message"].startswith(f"{stored} is verified")
-    assert len(releases(shop) - before) == 1
+    (release,) = releases(shop) - before
+    assert runs["hourly-update"].report["message"].startswith(f"Done: release {release[:12]} is deployed.")
     assert {vm.name for vm in shop.vms()} == machines, "a temporary VM is left"
     shop.expect_no_ringing_alert(began)
 

@@ -206,7 +206,7 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
         *deploy.warn_modified_files(facts),
         *deploy.warn_slow_machines(facts),
     )
-    return replace(remaining, notes=notes, warnings=warnings)
+    return replace(remaining, notes=notes, warnings=warnings, done=f"release {release[:12]} is deployed")
 
 
 def _rolled_back_refusal(release: str, unfixed: Sequence[str]) -> Refusal:

@@ -240,10 +240,10 @@ def _has_writer(cluster: Cluster) -> bool:
 def _check_store(facts: Facts, down: set[str]) -> Iterator[Finding]:
     nodes, in_work = store.get_store_nodes(facts), {machine.name for machine in list_in_work(facts)}
     is_in_work = any(is_tier_in_work(facts, facts.machines[name].tier) for name in nodes.keys() & facts.machines.keys())
-    silent = [name for name, seen in nodes.items() if isinstance(seen, Unknown)]
+    silent = {name: seen.reason for name, seen in nodes.items() if isinstance(seen, Unknown)}
     effect = UNNOTICED if len(silent) < 2 else OUTAGES["store"]
-    for name in silent:
-        fact = f"the object storage on {name} does not respond"
+    for name, reason in silent.items():
+        fact = f"the object storage on {name} does not respond ({reason.rstrip('.')})"
         problem = Problem("store", name, fact, READ_LOG.format(name=name), effect)
         yield Unchecked("store", name) if name in down | in_work else problem
     if silent or is_in_work or not nodes:

@@ -29,6 +29,7 @@ from thems_jobs.core.planners.fleet import plan_tiers
 from thems_jobs.core.planners.health import check_platform_health
 from thems_jobs.core.roles.balancer import BalancerFacts
 from thems_jobs.core.roles.database.facts import DatabaseFacts
+from thems_jobs.core.roles.store import StoreFacts
 from thems_jobs.core.schema.platform import AcmeConfig, Https, Platform
 from thems_jobs.core.shop.backlog import Backlog, QueuedEmails, StuckPayments
 from thems_jobs.jobs.zabbix_sync import parse_shop_activity
@@ -102,6 +103,11 @@ def test_each_unhealthy_edge_is_reported() -> None:
     seen = {"edge-us": healthy, "edge-br": replace(healthy, serves=False), "edge-in": Unknown("timed out")}
     problems = wrong(SOUND.updated(EdgeFacts("", seen)))  # type: ignore[arg-type]
     assert [one.fact for one in problems.values()] == ["the edge edge-br is not serving", "the edge edge-in timed out"]
+
+
+def test_the_alert_for_a_silent_storage_vm_has_the_reason() -> None:
+    facts = SOUND.updated(StoreFacts(store_nodes={"shop-store-1": Unknown("ssh: Connection timed out.")}))
+    assert wrong(facts)["store: shop-store-1"].name.endswith("does not respond (ssh: Connection timed out)")
 
 
 def test_a_dead_member_and_proxy_are_two_problems_without_their_consequences() -> None:
