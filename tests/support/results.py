@@ -59,12 +59,11 @@ class Result:
         """Count the tests in pytest's JUnit XML, which repeats a test that is retried or also fails in its teardown."""
         tree = ElementTree.parse(report)  # noqa: S314 - pytest wrote it
         self.measured += [one.attrib["value"] for one in tree.iterfind(".//property[@name='measured']")]
-        named = tree.iterfind(".//testcase[@name]")  # an interrupted test has no name
-        cases = [((case.get("classname"), case.attrib["name"]), case) for case in named]
+        cases = [((case.get("classname"), case.get("name", "")), case) for case in tree.iterfind(".//testcase")]
         attempts = Counter(test for test, _ in cases)
         for (module, name), case in dict(cases).items():
-            if case.find("failure") is not None or case.find("error") is not None:
-                self.failed.append(name)
+            if not name or case.find("failure") is not None or case.find("error") is not None:
+                self.failed.append(name or "a test was interrupted")
             elif (skipped := case.find("skipped")) is not None:
                 reason = skipped.get("message", "").partition("\n")[0].replace(str(CHECKOUT), ".")
                 self.not_run[reason] = self.not_run.get(reason, 0) + 1

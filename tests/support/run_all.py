@@ -22,7 +22,7 @@ from tests.support.shards import Shard, list_shards
 
 REPORTS = CHECKOUT / ".cache" / "test-all"
 EXIT_CODES = {"Passed": 0, "Failed": 1, "Incomplete": 3}
-PYTEST = (sys.executable, "-m", "pytest", "--timeout=3600", "-o", "junit_logging=system-out")
+PYTEST = (sys.executable, "-m", "pytest", "--timeout=3600", "--instafail", "-o", "junit_logging=system-out")
 ENDS_WITH_PARENT = ("setpriv", "--pdeathsig", "INT")  # after SIGHUP or SIGKILL, pytest still takes its lab down
 # With these, a shard would pass although it proved less, or something else.
 IGNORED = (
@@ -81,6 +81,8 @@ def run_shard(shard: Shard) -> Result:
 
 def is_selected(shard: Shard, word: str) -> bool:
     """Return whether the word is a part of the shard's path, or a file in its folder. ":1" does not select ":10"."""
+    if (path := CHECKOUT / word).is_relative_to(RESULTS.parent) and path.exists():  # as the shell completes it
+        return path.is_relative_to(own := CHECKOUT / shard.arguments[0]) or own.is_relative_to(path)
     word = word.removeprefix("tests/")
     is_inside = f"tests/{word}".startswith(f"{shard.arguments[0]}/") and (RESULTS.parent / word).exists()
     return is_inside or bool(re.search(rf"{re.escape(word)}(?!\d)", shard.name))

@@ -121,8 +121,9 @@ def test_a_shard_without_tests_has_failed(project: Project) -> None:
     assert "Failed: 1 passed, 1 failed" in project.run(1)
 
 
-def test_a_shard_whose_pytest_alone_is_interrupted_has_failed(project: Project) -> None:
-    project.commit(a=f"{PASSES}\ndef test_next(): raise KeyboardInterrupt")
+@pytest.mark.parametrize("end", ["raise KeyboardInterrupt", "pytest.exit('early', returncode=0)"])
+def test_a_shard_whose_pytest_alone_is_interrupted_has_failed(project: Project, end: str) -> None:
+    project.commit(a=f"import pytest\n{PASSES}\ndef test_next(): {end}")
     assert "Failed: 1 passed, 1 failed" in project.run(1)
 
 
@@ -188,7 +189,7 @@ def test_bad_input_is_explained(project: Project) -> None:
 @pytest.mark.parametrize(
     ("word", "name"),
     [
-        ("tests/lab/test_real_guest.py", "lab/test_real_guest.py"), ("unit/project/test_terms.py", "unit"),
+        ("./tests/lab/test_real_guest.py", "lab/test_real_guest.py"), ("unit/project/test_terms.py", "unit"),
         ("fault_matrix.py:1", "lab/test_fault_matrix.py:1/13"),
     ],
 )  # fmt: skip
@@ -206,3 +207,9 @@ def test_snapshots_outlast_midnight_but_not_a_day_or_a_change(tmp_path: Path) ->
     assert find_snapshots(tmp_path, "source", midnight + hour_s) == built
     assert find_snapshots(tmp_path, "source", midnight + 23 * hour_s) != built
     assert find_snapshots(tmp_path, "changed", midnight - hour_s) != built
+
+
+def test_a_failure_is_explained_before_its_shard_ends(project: Project) -> None:
+    project.commit(a=f"def test_red(): raise ValueError('the cause')\n{PASSES}")
+    said = project.run(1)
+    assert said.index("ValueError: the cause") < said.index("test_it PASSED")
