@@ -86,5 +86,6 @@ def test_a_fivefold_jump(shop: DatabaseShop, tell: Tell) -> None:
         f"{ENOUGH} servers serve after {on.enough_after_s:.0f} s, of which a boot takes {boot_s:.0f} s; "
         f"at most {on.most}. Failed requests: {on.failed}, without autoscaling {off.failed}"
     )
+    assert on.failed == 0
     assert on.waited_s <= MAX_WAITING * NOISE * off.waited_s
     assert on.enough_after_s <= MAX_BOOTS * NOISE * boot_s

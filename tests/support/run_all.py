@@ -28,6 +28,7 @@ ENDS_WITH_PARENT = ("setpriv", "--pdeathsig", "INT")  # after SIGHUP or SIGKILL,
 IGNORED = (
     "PYTEST_ADDOPTS", "THEMS_BENCH", "THEMS_SEEDS", "THEMS_SEED", "THEMS_EXAMPLES", "ORDERS", "RUSH_S", "HPOS", "WEED",
     "FROZEN_SECONDS", "GOLDEN", "WRITE_GOLDEN", "THEMS_TEST_EARLIER", "THEMS_TEST_LAB", "THEMS_TEST_PERCONA",
+    "PYTHONOPTIMIZE",
 )  # fmt: skip
 
 
@@ -64,7 +65,9 @@ def run_shard(shard: Shard) -> Result:
         try:
             code = tests.wait()
         except KeyboardInterrupt:
+            signal.signal(signal.SIGINT, signal.SIG_IGN)  # the end of this process would send the second
             tests.send_signal(signal.SIGINT)
+            print("Stopping. The shard takes its lab down first.", file=sys.stderr)
             tests.wait()
             raise
     result = Result(commit, datetime.now(UTC).isoformat(timespec="seconds"), round(time.monotonic() - began))

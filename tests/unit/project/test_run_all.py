@@ -12,7 +12,7 @@ import pytest
 
 from tests.lab.stages import find_snapshots
 from tests.support import woocommerce
-from tests.support.results import PAGE
+from tests.support.results import PAGE, match_claims, read_results
 from tests.support.run_all import is_selected
 from tests.support.sandbox import CHECKOUT
 from tests.support.shards import EXTERNAL, SPLITS, list_shards
@@ -199,6 +199,14 @@ def test_a_path_selects_its_shard(word: str, name: str) -> None:
 
 def test_the_readme_claims_no_more_than_the_page() -> None:
     assert "**Passed.**" in PAGE.read_text() or "not yet fully passed" in (CHECKOUT / "README.md").read_text()
+
+
+def test_the_readme_calls_nightly_only_what_has_passed() -> None:
+    passed = {name for name, one in read_results().items() if not one.failed}
+    claims = match_claims(list_shards(CHECKOUT / "tests"))
+    proven = tuple(f"| {claim.split()[0]}" for claim, names in claims.items() if names and passed.issuperset(names))
+    rows = [row for row in (CHECKOUT / "README.md").read_text().splitlines() if row.startswith("| ")]
+    assert [row for row in rows if "nightly" in row.lower() and not row.startswith(proven)] == []
 
 
 def test_snapshots_outlast_midnight_but_not_a_day_or_a_change(tmp_path: Path) -> None:
