@@ -36,7 +36,7 @@ class TaskRun:
 
 
 def list_tasks(platform: Platform, calendar: str | None, once: bool = False) -> list[Task]:
-    """Return the tasks that the platform has and does not skip. With `once`, each runs once, at once."""
+    """Return the tasks that the platform has and does not skip. With `once`, each has one start, at 0."""
     replicate = {"incremental": True} | ({} if once else {"loop-minutes": 4})
     events = {} if calendar is None else {"calendar": calendar}
     tasks = [

@@ -190,6 +190,7 @@ def test_bad_input_is_explained(project: Project) -> None:
     ("word", "name"),
     [
         ("./tests/lab/test_real_guest.py", "lab/test_real_guest.py"), ("unit/project/test_terms.py", "unit"),
+        ("tests/lab/test_real_guest.py", "lab/test_real_guest.py"),
         ("fault_matrix.py:1", "lab/test_fault_matrix.py:1/13"),
     ],
 )  # fmt: skip
