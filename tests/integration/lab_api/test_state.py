@@ -38,7 +38,7 @@ def test_state_survives_a_restart_and_running_tasks_do_not(tmp_path: Path, certi
 
 
 def test_lists_lag_behind(tmp_path: Path, certificates: Path) -> None:
-    with running_lab(tmp_path, certificates, stats_period_s=1.0) as lab:
+    with running_lab(tmp_path, certificates, stats_period_s=3600) as lab:  # or a sample may fall into the clone
         lab.template()
         lab.clone(201, "shop-web-1")
 
@@ -46,14 +46,23 @@ def test_lists_lag_behind(tmp_path: Path, certificates: Path) -> None:
             return next(vm for vm in lab.user.cluster.resources.get(type="vm") if vm["vmid"] == 201)
 
         fresh = entry()
-        assert fresh["status"] == "unknown" or fresh["name"] == "shop-web-1"
-        assert fresh["pool"] == "shop"
-        assert fresh["tags"] == "a;b;c"
-        eventually(lambda: entry()["status"] == "stopped", "the statistics were not updated", 5)
-        assert entry()["name"] == "shop-web-1"
+        assert (fresh["status"], fresh.get("name")) == ("unknown", None)
+        assert (fresh["pool"], fresh["tags"]) == ("shop", "a;b;c")
+        lab.fault("forget", node="pve1")  # a healthy node is sampled again at once
         lab.start(201)
         assert lab.user.nodes("pve1").qemu(201).status.current.get()["status"] == "running"
-        eventually(lambda: entry()["status"] == "running", "the statistics were not updated", 5)
+        assert (entry()["status"], entry()["name"]) == ("stopped", "shop-web-1")
+
+
+def test_lists_catch_up(lab: Lab) -> None:
+    lab.template()
+    lab.clone(201, "shop-web-1")
+    lab.start(201)
+
+    def list_running() -> list[str]:
+        return [vm["name"] for vm in lab.user.cluster.resources.get(type="vm") if vm["status"] == "running"]
+
+    eventually(lambda: list_running() == ["shop-web-1"], "the statistics were not updated", 30)
 
 
 def test_a_response_lost_after_the_effect_and_before_it(lab: Lab) -> None:
