@@ -121,7 +121,11 @@ def main(words: list[str]) -> int:
     for number, shard in enumerate(sorted(due, key=lambda one: last[one.name].at if one.name in last else ""), 1):
         print(f"\nShard {number} of {len(due)}: {shard.name}", flush=True)
         store_result(shard, run_shard(shard))
-    verdict, why = judge(shards, read_results())
+    results = read_results()
+    verdict, why = judge(shards, results)
+    for shard in due:
+        if (result := results[shard.name]).failed or result.lacks_precondition:
+            print(f"{shard.name}: {'; '.join(result.failed or result.not_run)}")
     print(f"\n{verdict}: {why} See {PAGE.relative_to(CHECKOUT)}.")
     return EXIT_CODES[verdict]
 

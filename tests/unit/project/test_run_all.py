@@ -28,6 +28,14 @@ def test_it(request):
         began.touch()
         time.sleep(600)
 """
+CLEANS_SLOWLY = """import pathlib, time
+def reach(stage, seconds):
+    pathlib.Path(".cache", stage).touch()
+    time.sleep(seconds)
+def test_it(request):
+    request.addfinalizer(lambda: (reach("cleaning", 2), reach("cleaned", 0)))
+    reach("began", 600)
+"""
 
 
 @dataclass
@@ -101,6 +109,16 @@ def test_a_stopped_run_cleans_up_and_continues_with_the_same_shard(project: Proj
     assert "**Failed.** 1 passed, 1 failed, 0 not run. The results are from 2 commits." in project.page
 
 
+def test_a_second_interrupt_does_not_abort_the_cleanup(project: Project) -> None:
+    project.commit(a=CLEANS_SLOWLY)
+    with project.start() as run:
+        for stage in ("began", "cleaning"):
+            eventually((project.folder / ".cache" / stage).exists, f"the shard does not reach {stage}", 120)
+            run.send_signal(signal.SIGINT)
+        run.communicate(timeout=120)
+    assert (run.returncode, (project.folder / ".cache/cleaned").exists()) == (130, True)
+
+
 def test_a_killed_run_leaves_no_shard_running(project: Project) -> None:
     project.commit(a=WAITS_ONCE)
     with project.start() as run:
@@ -118,7 +136,7 @@ def test_a_shard_that_dies_has_failed(project: Project) -> None:
 
 def test_a_shard_without_tests_has_failed(project: Project) -> None:
     project.commit(a=PASSES, b="")
-    assert "Failed: 1 passed, 1 failed" in project.run(1)
+    assert "lab/test_b.py: pytest exited with 5\n\nFailed: 1 passed, 1 failed" in project.run(1)
 
 
 @pytest.mark.parametrize("end", ["raise KeyboardInterrupt", "pytest.exit('early', returncode=0)"])
