@@ -16,7 +16,7 @@ from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Plan
 from thems_jobs.core.planners.node_reboot import check_reboot
 from thems_jobs.core.schema.platform import Platform
-from thems_jobs.jobs import provision, scale
+from thems_jobs.jobs import galera_health, provision, scale
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.monitoring.recheck import confirm_new_problems
 from thems_jobs.output.status import build_status_json
@@ -182,3 +182,14 @@ def test_even_without_a_run_only_a_fault_that_is_seen_twice_is_reported(lasts: b
 
     run(schedule, Wish("zabbix-sync", build, ()))
     assert any(isinstance(one, Problem) and one.subject == standby.name for one in reported) == lasts
+
+
+@pytest.mark.parametrize(("seconds", "code"), [(4, ExitCode.OK), (60, ExitCode.REFUSED)])
+def test_galera_health_reports_only_a_fault_that_is_seen_twice(seconds: int, code: ExitCode) -> None:
+    schedule, _, standby = make_pair("proxy", "BACKUP")
+    standby.ready_at = schedule.world.now() + seconds  # unreachable until then
+
+    def build(platform: Platform, clients: Clients) -> Job:
+        return galera_health.job(platform, galera_health.Parameters(), clients)
+
+    run(schedule, Wish("galera-health", build, ()), code)

@@ -80,6 +80,8 @@ def daily_report(
     if invocation.report_dir:
         page.write_summary("\n".join([summary, *problems]), folder)
     print(summary)
+    if mail and not (platform.logs and platform.logs.report_to):  # no failure: Jenkins passes --mail every day
+        print("No email was sent: logs.report_to names no recipient.", file=sys.stderr)
     print("\n".join([*problems, f"Report: {folder / 'report.html'}"]), file=sys.stderr)
     raise typer.Exit(int(code))
 

@@ -112,6 +112,8 @@ def _run_routine(
     code = ExitCode.ABORTED if signals else ExitCode.HALTED if own else code
     message = "\n".join(lines) or f"Nothing to do in {len(runs)} runs."
     write_message(f"Aborted on request.\n{message}" if signals else message, reports)
+    if not invocation.report_dir:
+        print("The reports named above were temporary. --report-dir keeps the notable ones.", file=sys.stderr)
     print(message)
     if not signals:
         _report_own_problems(platform, invocation, own)

@@ -16,7 +16,7 @@ from thems_jobs.core.roles.database.rejoin import compute_gcache_window, predict
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.inventory.observe import observe
-from thems_jobs.ops.monitoring.recheck import RECHECK_S, is_recheck_needed
+from thems_jobs.ops.monitoring.recheck import wait_before_recheck
 from thems_jobs.ops.roles.database import observe_readers
 
 ACTIONS = ("remove", "restart", "add", "upgrade")
@@ -131,13 +131,13 @@ def describe_rejoin(rejoin: Rejoin | None) -> str:
 def _observe(
     parameters: Parameters, platform: Platform, clients: Clients, previous: Facts | None, scope: RefreshScope
 ) -> Facts:
-    """Return the facts. A plain check that fails during a run is repeated once; `--watch` repeats it anyway."""
+    """Return the facts. A plain check that fails is repeated once; `--watch` repeats it anyway."""
     if previous:  # a full refresh keeps the record, and so the lease
         previous = replace(previous, record=clients.read_record())
     facts = observe(platform, clients, previous, scope)
     is_plain = not (parameters.action or parameters.watch)
-    if is_plain and plan(platform, parameters, facts).refusals and is_recheck_needed(clients, facts):
-        clients.clock.wait([], RECHECK_S)
+    if is_plain and plan(platform, parameters, facts).refusals:
+        wait_before_recheck(clients, facts)
         facts = observe(platform, clients, None, scope)
     return observe_readers(platform, clients, facts)
 

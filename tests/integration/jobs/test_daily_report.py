@@ -343,6 +343,7 @@ def test_the_command_writes_all_pages_and_says_what_is_missing(
     asked = ["daily-report", "--report-dir", str(folder), "--day"]
     done = CliRunner().invoke(app, [*asked, "2026-12-01", "--mail"])
     assert (done.exit_code, "placed 5 orders for 900 PLN" in done.output) == (0, True), done.output
+    assert "No email was sent: logs.report_to" in done.output
     store.take(())
     (kept,) = store.find('{app="thems-jobs"} "placed 5 orders for 900 PLN"')
     assert kept["outcome"] == "ok", "this run cannot be found in the logs"

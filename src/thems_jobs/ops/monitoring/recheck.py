@@ -16,7 +16,12 @@ RECHECK_S = 45.0  # longer than a switchover, and than the pause before a halted
 IDLE_RECHECK_S = 5.0  # without a run
 
 
-def is_recheck_needed(clients: Clients, facts: Facts) -> bool:
+def wait_before_recheck(clients: Clients, facts: Facts) -> None:
+    """Wait until a transient problem in `facts` would be over."""
+    clients.clock.wait([], RECHECK_S if _is_during_run(clients, facts) else IDLE_RECHECK_S)
+
+
+def _is_during_run(clients: Clients, facts: Facts) -> bool:
     """Return whether a run was active while the facts were read, or has left work that it may resume."""
     if facts.active_lease or list_unfinished(facts):
         return True
@@ -34,5 +39,5 @@ def confirm_new_problems(
     """Return the findings to report. Those from `facts` open a problem only if a later `check` finds it too."""
     if not has_new_problem(findings, known):
         return findings
-    clients.clock.wait([], RECHECK_S if is_recheck_needed(clients, facts) else IDLE_RECHECK_S)
+    wait_before_recheck(clients, facts)
     return confirm_findings(findings, check())
