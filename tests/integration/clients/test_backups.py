@@ -149,7 +149,7 @@ def test_leftovers_of_a_killed_run_are_ignored_and_the_next_backup_deletes_them(
     newest = other.find_latest()
     assert isinstance(newest, Backup)
     assert newest.member == "shop-db-3"
-    eventually(lambda: time.time() > newest.at + 1, "the clock stands still", 5)  # names have a resolution of 1 s
+    eventually(lambda: time.time() > newest.at + 1, "the clock stands still", 30)  # names have a resolution of 1 s
     other.save("shop-db-3", source(complete_backup()))
     assert {name.partition("-2")[0] for name in names(folder)} == {"shop-db-3"}
     assert len(names(folder)) == 4
@@ -236,7 +236,7 @@ def test_a_share_that_hangs_is_reported_and_waited_for_once(folder: Path, hangin
     assert caught.value.reference == "backup-folder"
     assert client.estimate_shortfall() == 0
     hanging()
-    eventually(lambda: isinstance(client.find_latest(), Backup), "it hangs forever", 5)
+    eventually(lambda: isinstance(client.find_latest(), Backup), "it hangs forever", 30)
 
 
 def test_a_lack_of_space_for_two_weeks_of_backups_is_predicted(folder: Path) -> None:

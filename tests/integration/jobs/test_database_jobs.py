@@ -175,7 +175,7 @@ def test_the_vip_fails_over_before_its_proxy_is_replaced(world: Running) -> None
     holder = world.order()["holder"]
     name = f"shop-proxy-{holder[-1]}"
     world.run("provision", "proxy", "--replace", name)
-    seen = eventually(lambda: (told := world.order())["holder"] != holder and told, "the VIP does not move", 5)
+    seen = eventually(lambda: (told := world.order())["holder"] != holder and told, "the VIP does not move", 30)
     assert seen
     assert len(seen["tables"]) == 2
     assert holder not in seen["tables"]

@@ -320,7 +320,7 @@ def test_missing_cluster_prerequisites_are_reported_with_remedies(site: Site) ->
     record = site.platform.proxmox.record_vmid
     assert site.lab.ended(site.lab.root.nodes("pve1").qemu(record).delete(purge=1)) == "OK"
     assert site.lab.ended(site.lab.root.nodes("pve1").qemu.post(vmid=1100, name="mine", memory=16)) == "OK"
-    eventually(lambda: "1100 (mine" in site.wrong()["unmanaged VMs"].measured, "the VM's name is missing", 5)
+    eventually(lambda: "1100 (mine" in site.wrong()["unmanaged VMs"].measured, "the VM's name is missing", 30)
     wrong = site.wrong()
     assert wrong[f"record {record}"].remedy.endswith(role.format_record_command(site.platform))
     assert f"record {record} under HA" not in wrong

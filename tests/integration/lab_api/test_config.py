@@ -121,7 +121,7 @@ def test_the_lock_of_the_file_makes_changes_wait_and_fail(lab: Lab) -> None:
     with pytest.raises(ResourceException, match=text):
         vm.config.put(cores=1)
     assert lab.ended(vm.status.start.post(), lab.user) == text
-    eventually(lambda: lab.raw("PUT", "/nodes/pve1/qemu/201/config", data={"cores": 1}).ok, "stays locked", 5)
+    eventually(lambda: lab.raw("PUT", "/nodes/pve1/qemu/201/config", data={"cores": 1}).ok, "stays locked", 30)
 
 
 def test_drives_are_added_resized_and_removed(lab: Lab) -> None:

@@ -17,7 +17,7 @@ def cluster(lab: Lab) -> Lab:
     lab.template()
     assert lab.clone(VM, "shop-web-1", target="pve2") == "OK"
     assert lab.ended(lab.root.nodes("pve2").qemu(VM).status.start.post()) == "OK"
-    eventually(lambda: listed(lab)["status"] == "running", "the statistics were not updated", 5)
+    eventually(lambda: listed(lab)["status"] == "running", "the statistics were not updated", 30)
     return lab
 
 

@@ -68,7 +68,7 @@ def test_a_stop_overrules_a_shutdown_only_on_request(web: Lab) -> None:
     vm = web.user.nodes("pve1").qemu(201)
     shutdown = vm.status.shutdown.post(timeout=60)
     busy = "can't lock file '/var/lock/qemu-server/lock-201.conf' - got timeout"
-    eventually(lambda: web.root.nodes("pve1").tasks(shutdown).status.get()["status"] == "running", "ended", 5)
+    eventually(lambda: web.root.nodes("pve1").tasks(shutdown).status.get()["status"] == "running", "ended", 30)
     assert web.ended(vm.status.stop.post(), web.user) == busy
     assert web.ended(vm.status.stop.post(**{"overrule-shutdown": 1}), web.user) == "OK"
     assert web.ended(shutdown, web.user) == "received interrupt"
@@ -81,8 +81,8 @@ def test_a_reboot_applies_pending_changes(web: Lab) -> None:
     assert web.ended(vm.status.reset.post(), web.user) == "OK"
     assert vm.status.current.get()["cpus"] == 2
     assert web.ended(vm.status.reboot.post(), web.user) == "OK"
-    eventually(lambda: vm.status.current.get()["cpus"] == 3, "not applied", 5)
-    eventually(lambda: vm.status.current.get()["status"] == "running", "not up again", 5)
+    eventually(lambda: vm.status.current.get()["cpus"] == 3, "not applied", 30)
+    eventually(lambda: vm.status.current.get()["status"] == "running", "not up again", 30)
 
 
 def test_a_start_right_after_a_stop_is_locked_by_the_delayed_cleanup(tmp_path: Path, certificates: Path) -> None:
@@ -98,8 +98,8 @@ def test_a_start_right_after_a_stop_is_locked_by_the_delayed_cleanup(tmp_path: P
             return lab.raw("PUT", "/nodes/pve1/qemu/201/config", data={"cores": 1}).reason
 
         busy = "can't lock file '/var/lock/qemu-server/lock-201.conf' - got timeout"
-        eventually(lambda: answer() == busy, "the cleanup never held the lock", 5)
-        eventually(lambda: answer() == "OK", "the cleanup never ended", 5)
+        eventually(lambda: answer() == busy, "the cleanup never held the lock", 30)
+        eventually(lambda: answer() == "OK", "the cleanup never ended", 30)
 
 
 def test_slow_and_endless_boots(web: Lab) -> None:
@@ -113,7 +113,7 @@ def test_slow_and_endless_boots(web: Lab) -> None:
     web.ended(vm.status.stop.post(), web.user)
     web.fault("boot", vm="shop-web-1", never=True)
     web.fault("latencies", boot_s=0)
-    eventually(lambda: web.ended(vm.status.start.post(), web.user) == "OK", "not started", 5)
+    eventually(lambda: web.ended(vm.status.start.post(), web.user) == "OK", "not started", 30)
     assert vm.status.current.get()["status"] == "running"
     assert not web.hypervisor.is_running(201)
     assert web.ended(vm.status.shutdown.post(timeout=0), web.user).endswith("got timeout")

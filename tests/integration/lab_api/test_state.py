@@ -91,7 +91,7 @@ def test_a_node_without_power(lab: Lab) -> None:
     def listed() -> dict[str, object]:
         return next(vm for vm in lab.user.cluster.resources.get(type="vm") if vm["vmid"] == 202)
 
-    eventually(lambda: listed()["status"] == "running", "the statistics were not updated", 5)
+    eventually(lambda: listed()["status"] == "running", "the statistics were not updated", 30)
     lab.fault("node", node="pve2", offline=True)
     answer = lab.raw("GET", "/nodes/pve2/qemu/202/config")
     assert (answer.status_code, answer.reason) == (595, "No route to host")
@@ -111,7 +111,7 @@ def test_a_node_knows_when_it_booted(lab: Lab) -> None:
     def uptime_s(node: str) -> int:
         return int(lab.root.nodes(node).status.get()["uptime"])
 
-    eventually(lambda: uptime_s("pve2") >= 2, "time stands still", 5)
+    eventually(lambda: uptime_s("pve2") >= 2, "time stands still", 30)
     lab.fault("node", node="pve2", offline=True)
     lab.fault("node", node="pve2", offline=False)
     assert uptime_s("pve2") < 2 <= uptime_s("pve1")

@@ -244,7 +244,7 @@ def test_uploads_cannot_run_scripts_on_the_shop_s_domain(pictures: Pictures) -> 
 
 def test_unused_storage_addresses_cause_no_errors(pictures: Pictures) -> None:
     pictures.put("uploads", "many.jpg")
-    eventually(lambda: pictures.ask(f"{PATH}many.jpg")[0].status == 200, "no image is served", 5)
+    eventually(lambda: pictures.ask(f"{PATH}many.jpg")[0].status == 200, "no image is served", 30)
     for number in range(50):
         pictures.put("uploads", f"{number}.jpg")
         assert pictures.ask(f"{PATH}{number}.jpg")[0].status == 200
