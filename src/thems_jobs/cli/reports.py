@@ -35,7 +35,6 @@ def daily_report(
     import os
     import time
 
-    from thems_jobs.config.events_file import EVENT_NAME, NAME_HINT
     from thems_jobs.core.outcome import ExitCode
     from thems_jobs.errors import ThemsError
     from thems_jobs.jobs import daily_report as job
@@ -45,10 +44,7 @@ def daily_report(
     platform, started_at = execute.load_platform(invocation), time.time()
     if platform.logs is None:
         execute.skip_unconfigured(platform, invocation, [NO_LOGS])
-    if day and event:
-        execute.raise_usage_errors(["--day and --event: expected one of them."])
-    if event and not EVENT_NAME.fullmatch(event):
-        execute.raise_usage_errors([f"--event: found {event!r}, expected {NAME_HINT}."])
+    _check_event(event, day)
     span, folder, problems = _parse_day(day, platform.time_zone), invocation.report_dir or Path(), list[str]()
     with execute.connect(platform) as (clients, _):
         report = (
@@ -84,6 +80,16 @@ def daily_report(
         print("No email was sent: logs.report_to names no recipient.", file=sys.stderr)
     print("\n".join([*problems, f"Report: {folder / 'report.html'}"]), file=sys.stderr)
     raise typer.Exit(int(code))
+
+
+def _check_event(event: str, day: str) -> None:
+    """Raise UsageError for an invalid event name, or for an event together with a day."""
+    from thems_jobs.config.events_file import EVENT_NAME, NAME_HINT
+
+    if day and event:
+        execute.raise_usage_errors(["--day and --event: expected one of them."])
+    if event and not EVENT_NAME.fullmatch(event):
+        execute.raise_usage_errors([f"--event: found {event!r}, expected {NAME_HINT}."])
 
 
 def _parse_day(day: str, zone: str) -> "TimeRange":
