@@ -52,19 +52,19 @@ class RootClient:
         except (OSError, ValueError) as error:
             raise LabError(f"the lab's API at {self._endpoint} is unreachable: {error}") from error
 
-    def execute_in_guest(self, vm_path: str, argv: list[str]) -> dict[str, Any]:
+    def execute_in_guest(self, vm_path: str, argv: list[str], timeout_s: float = TASK_TIMEOUT_S) -> dict[str, Any]:
         """Run a command through a VM's guest agent. Return the agent's exec-status. Raise LabError if it times out."""
         pid = self.call("POST", f"{vm_path}/agent/exec", command=argv)["pid"]
-        deadline = time.monotonic() + TASK_TIMEOUT_S
+        deadline = time.monotonic() + timeout_s
         while not (result := self.call("GET", f"{vm_path}/agent/exec-status", pid=pid))["exited"]:
             if time.monotonic() > deadline:
-                raise LabError(f"`{' '.join(argv)}` did not end within {TASK_TIMEOUT_S:g} s")
+                raise LabError(f"`{' '.join(argv)}` did not end within {timeout_s:g} s")
             time.sleep(0.05)
         return dict(result)
 
-    def run_in_guest(self, vm_path: str, argv: list[str]) -> str:
+    def run_in_guest(self, vm_path: str, argv: list[str], timeout_s: float = TASK_TIMEOUT_S) -> str:
         """Run a command through a VM's guest agent and return its output. Raise LabError if it fails or times out."""
-        result = self.execute_in_guest(vm_path, argv)
+        result = self.execute_in_guest(vm_path, argv, timeout_s)
         if result.get("exitcode") != 0:
             raise LabError(f"`{' '.join(argv)}` failed: {result.get('err-data', '').strip()}")
         return str(result.get("out-data", ""))

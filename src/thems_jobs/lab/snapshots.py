@@ -15,7 +15,7 @@ from pathlib import Path
 
 from thems_jobs.lab import disks
 from thems_jobs.lab.api.files import read_json, write_json
-from thems_jobs.lab.client import RootClient
+from thems_jobs.lab.client import BOOT_TIMEOUT_S, RootClient
 from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.layout import LabLayout
 
@@ -130,7 +130,7 @@ def _start_members(client: RootClient, members: Sequence[RunningVm], report: Rep
     for member in members:
         report(f"starting {member.name}")
         client.boot(member.path)
-        client.run_in_guest(member.path, ["sh", "-c", f"{AWAIT_SYNC}; rm -f {BOOTSTRAP_FILE}"])
+        client.run_in_guest(member.path, ["sh", "-c", f"{AWAIT_SYNC}; rm -f {BOOTSTRAP_FILE}"], BOOT_TIMEOUT_S)
 
 
 def _shut_down(client: RootClient, vms: Sequence[RunningVm], report: Report) -> None:
