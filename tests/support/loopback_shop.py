@@ -9,6 +9,7 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
@@ -81,6 +82,7 @@ class LoopbackShop:
             ["php", RUNNER, self.release, command, *more], input=given, capture_output=True, text=True, check=False,
             env=self._environment,
         )  # fmt: skip
+        sys.stderr.write(done.stderr)
         told: dict[str, Any] = json.loads(done.stdout.splitlines()[-1])
         return told
 

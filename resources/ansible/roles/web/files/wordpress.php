@@ -11,6 +11,8 @@
 
 const CRON_LOCK_S = 150;  // the cron lock expires when its holder has not renewed it for this long
 
+const INSTALLING = 'thems_installing';  // an option that exists from before the first content until install() ends
+
 const FATAL = E_ERROR | E_PARSE | E_CORE_ERROR | E_COMPILE_ERROR;
 
 $folder = realpath($argv[1]);
@@ -26,7 +28,8 @@ register_shutdown_function(static function () use (&$finished, &$expected): void
         return;
     }
     if (!$finished) {  // an early exit, wp_die() or a fatal error, of WordPress or any plugin
-        $output = trim(preg_replace('/\s+/', ' ', strip_tags((string) ob_get_clean())));
+        $page = (string) preg_replace('~<(style|script)\b.*?</\1>~is', '', (string) ob_get_clean());
+        $output = trim(preg_replace('/\s+/', ' ', strip_tags($page)));
         finish(['error' => substr($fatal ?: $output ?: 'WordPress exited without output', 0, 500)], 1);
     }
 });
@@ -77,6 +80,11 @@ function schema(string $folder, array $given): array
 {
     global $wpdb, $wp_db_version;
     define('WP_INSTALLING', true);
+    // WordPress would not load with the tables of a killed installation. With this constant it takes every database
+    // for installed, and its widgets would write to tables that may not exist.
+    define('WP_REPAIRING', true);
+    $skip_widgets = static fn() => remove_action('init', 'wp_widgets_init', 1);
+    $GLOBALS['wp_filter']['muplugins_loaded'][0][] = ['function' => $skip_widgets, 'accepted_args' => 0];
     if ($given['language']) {
         $GLOBALS['wp_local_package'] = $given['language'];  // localized defaults for a new shop
     }
@@ -84,7 +92,7 @@ function schema(string $folder, array $given): array
     require_once ABSPATH . 'wp-admin/includes/upgrade.php';
     $wpdb->hide_errors();
     $errors = database_errors();
-    $installed = is_blog_installed();
+    $installed = is_installed();
     if (!$installed) {
         refuse_second_shop();
         install($given);
@@ -157,18 +165,56 @@ function refuse_second_shop(): void
     }
 }
 
+/** Return a query's first column; nothing if one of WordPress' tables does not exist. Fail on any other error. */
+function read_column(string $table, string $query): array
+{
+    global $wpdb;
+    $exists = $wpdb->get_col($wpdb->prepare('SHOW TABLES LIKE %s', $wpdb->esc_like($table)));
+    $found = $exists ? $wpdb->get_col($query) : [];
+    return $wpdb->last_error === '' ? $found : finish(['error' => "cannot read $table: $wpdb->last_error"], 1);
+}
+
+/** Return false for an empty database or an unfinished installation. Fail if a shop has lost its options. */
+function is_installed(): bool
+{
+    global $wpdb;
+    $names = "SELECT option_name FROM $wpdb->options WHERE option_name IN ('siteurl', '" . INSTALLING . "')";
+    if ($options = read_column($wpdb->options, $names)) {
+        return !in_array(INSTALLING, $options, true);
+    }
+    foreach ([$wpdb->users, $wpdb->posts] as $table) {
+        if (read_column($table, "SELECT ID FROM $table LIMIT 1")) {
+            $found = "the database is damaged: $table has rows, but $wpdb->options has no siteurl";
+            finish(['error' => "$found. Restore a backup: thems-jobs restore"], 1);
+        }
+    }
+    return false;
+}
+
+/** Install WordPress without its sample content. After a kill at any point, this can be repeated. */
 function install(array $given): void
 {
+    global $wpdb;
     $person = $given['administrator'];
+    make_db_current_silent();
+    if (!$wpdb->replace($wpdb->options, ['option_name' => INSTALLING, 'option_value' => '1'])) {
+        finish(['error' => "cannot begin the installation: $wpdb->last_error"], 1);
+    }
     wp_install($given['title'], $person['name'], $person['email'], true, '', $person['password'], $given['language']);
     // Remove the sample content ("Hello world!").
     foreach (get_posts(['post_type' => ['post', 'page'], 'numberposts' => -1, 'post_status' => 'any']) as $post) {
         wp_delete_post($post->ID, true);
     }
+    // The sample's comment and category name the post ID 1, which a repeated installation does not get.
+    $wpdb->query("DELETE FROM $wpdb->comments");
+    $wpdb->query("DELETE FROM $wpdb->term_relationships");
     update_option('permalink_structure', '/%postname%/');
+    if (!delete_option(INSTALLING)) {  // a shop that opened with it would be installed again
+        finish(['error' => "cannot finish the installation: $wpdb->last_error"], 1);
+    }
 }
 
-/** Create the administrator if there is none: an installation may have been killed before that. */
+/** Create the administrator if there is none. */
 function administrator(array $person): void
 {
     if (!get_users(['role' => 'administrator', 'number' => 1])) {
