@@ -46,8 +46,8 @@ QUARANTINED = "is quarantined, because it failed its smoke test"
 READ_LOG = "Read its log: thems-jobs logs --machine {name} --errors"
 # {Galera gate: (its part of the subject, the fact, the action)}. A cause comes before its consequences.
 GALERA = {
-    "database-unreachable": ("down", "the database on {name} does not respond", READ_LOG),
-    "proxy-unreachable": ("down", "the database proxy on {name} does not respond", READ_LOG),
+    "database-unreachable": ("down", "the database on {name} does not respond ({seen})", READ_LOG),
+    "proxy-unreachable": ("down", "the database proxy on {name} does not respond ({seen})", READ_LOG),
     "galera-not-primary": ("quorum", "{name} is cut off from the other database nodes", "Check the network to {name}"),
     "galera-not-synced": ("sync", "the database on {name} is not in sync with the others", READ_LOG),
     "galera-not-ready": ("readiness", "the database on {name} accepts no queries", READ_LOG),
@@ -226,9 +226,8 @@ def _check_database(platform: Platform, facts: Facts, down: set[str]) -> Iterato
             if check.ok is None or check.subject in told or (has_cause and reference in CONSEQUENCES):
                 yield Unchecked("database", subject)
                 continue
-            fact, action = (
-                text.format(name=check.subject, seen=check.measured, wanted=check.required) for text in texts
-            )
+            seen = check.measured.rstrip(".")
+            fact, action = (text.format(name=check.subject, seen=seen, wanted=check.required) for text in texts)
             yield Problem("database", subject, fact, action, effect)
             told.add(check.subject)
 

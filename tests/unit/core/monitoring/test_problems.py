@@ -117,13 +117,13 @@ def test_a_dead_member_and_proxy_are_two_problems_without_their_consequences() -
     for name in cluster.members:
         cluster = sample_clusters.with_member(cluster, name, size=2)
     cluster = replace(
-        cluster, members={**cluster.members, "shop-db-3": Unknown("refused")},
-        proxies={**cluster.proxies, "shop-proxy-2": Unknown("refused")},
+        cluster, members={**cluster.members, "shop-db-3": Unknown("Connection refused.")},
+        proxies={**cluster.proxies, "shop-proxy-2": Unknown("timed out")},
     )  # fmt: skip
     facts = facts.updated(DatabaseFacts(cluster))
     assert [one.name for one in wrong(facts, platform=databases.BARE).values()] == [
-        "Customers notice nothing yet: the database on shop-db-3 does not respond",
-        "Customers notice nothing yet: the database proxy on shop-proxy-2 does not respond",
+        "Customers notice nothing yet: the database on shop-db-3 does not respond (Connection refused)",
+        "Customers notice nothing yet: the database proxy on shop-proxy-2 does not respond (timed out)",
     ]
     assert not is_resolved("database: shop-db-3 lag", facts, platform=databases.BARE)
     assert is_resolved("database: shop-db-2 lag", facts, platform=databases.BARE)
