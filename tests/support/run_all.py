@@ -3,6 +3,7 @@
 Arguments select shards by a part of their name. Exit codes: 0 passed, 1 failed, 2 bad input, 3 incomplete, 130 stopped.
 """
 
+import fcntl
 import hashlib
 import json
 import os
@@ -11,7 +12,10 @@ import signal
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime
+from pathlib import Path
 
 from pytest import ExitCode  # noqa: PT013
 
@@ -52,9 +56,26 @@ def is_due(last: Result | None, commit: str) -> bool:
     return woocommerce.describe_releases() not in ("", last.releases)
 
 
+def locate_report(shard: Shard) -> Path:
+    return REPORTS / f"{re.sub('[/:]', '-', shard.name)}.xml"
+
+
+@contextmanager
+def lock_shard(shard: Shard) -> Iterator[None]:
+    """Wait while another `make test-all` in this checkout runs the shard: both would write one report."""
+    REPORTS.mkdir(parents=True, exist_ok=True)
+    with locate_report(shard).with_suffix(".lock").open("w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            print("Another `make test-all` in this checkout is running it. Waiting for its result.", flush=True)
+            fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
+
+
 def run_shard(shard: Shard) -> Result:
     """Run a shard. After SIGINT or SIGTERM, let pytest take its lab down, and raise KeyboardInterrupt."""
-    report, began, commit = REPORTS / f"{re.sub('[/:]', '-', shard.name)}.xml", time.monotonic(), identify_commit()
+    report, began, commit = locate_report(shard), time.monotonic(), identify_commit()
     report.unlink(missing_ok=True)
     options = (f"--junitxml={report}", "-v" if ".py" in shard.name else "-q")
     command = [*ENDS_WITH_PARENT, *PYTEST, *options, *shard.arguments]
@@ -120,7 +141,11 @@ def main(words: list[str]) -> int:
     print(f"{len(shards) - len(due)} of {len(shards)} shards have already passed on {commit}.")
     for number, shard in enumerate(sorted(due, key=lambda one: last[one.name].at if one.name in last else ""), 1):
         print(f"\nShard {number} of {len(due)}: {shard.name}", flush=True)
-        store_result(shard, run_shard(shard))
+        with lock_shard(shard):
+            if is_due(read_results().get(shard.name), commit):
+                store_result(shard, run_shard(shard))
+            else:
+                print("It has passed meanwhile.")
     results = read_results()
     verdict, why = judge(shards, results)
     for shard in due:

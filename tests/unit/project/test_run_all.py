@@ -28,6 +28,12 @@ def test_it(request):
         began.touch()
         time.sleep(600)
 """
+AWAITS_RELEASE = """import pathlib, time
+def test_it():
+    pathlib.Path(".cache/began").touch(exist_ok=False)
+    while not pathlib.Path(".cache/released").exists():
+        time.sleep(0.1)
+"""
 CLEANS_SLOWLY = """import pathlib, time
 def reach(stage, seconds):
     pathlib.Path(".cache", stage).touch()
@@ -126,6 +132,20 @@ def test_a_killed_run_leaves_no_shard_running(project: Project) -> None:
         run.kill()
         run.communicate(timeout=120)  # until pytest has closed the pipe too
     assert (project.folder / ".cache/cleaned").exists()
+
+
+def test_a_second_run_waits_for_a_running_shard_and_does_not_repeat_it(project: Project) -> None:
+    project.commit(a=AWAITS_RELEASE)
+    with project.start() as first:
+        eventually((project.folder / ".cache/began").exists, "the shard does not start", 120)
+        with project.start() as second:
+            assert second.stdout
+            is_waiting = any("Waiting for its result" in line for line in second.stdout)
+            (project.folder / ".cache/released").touch()
+            said = second.stdout.read()
+        first.communicate()
+    assert (is_waiting, first.returncode, second.returncode) == (True, 0, 0), said
+    assert "It has passed meanwhile." in said
 
 
 def test_a_shard_that_dies_has_failed(project: Project) -> None:
