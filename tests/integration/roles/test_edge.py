@@ -158,6 +158,7 @@ def test_ten_thousand_requests_through_two_edges_leak_no_private_page(edges: lis
     assert kept > 1000, "too few cache hits for the test to be meaningful"
 
 
+@pytest.mark.load_sensitive(reason="a response that is 2 s late looks as if the edge had waited for the origin")
 def test_an_origin_outage_serves_stale_pages_and_rejects_orders(edges: list[Edge], home: Front) -> None:
     edge = edges[0]
     paths = ["/scarfs/", "/bags/", "/coats/"]

@@ -103,6 +103,7 @@ def test_a_range_request_fetches_only_the_needed_slices_of_a_video(pictures: Pic
     browser.close()
 
 
+@pytest.mark.load_sensitive(reason="a response that is 2 s late looks as if the edge had waited for the origin")
 def test_stale_images_are_served_during_an_origin_outage(pictures: Pictures) -> None:
     edge, addresses = pictures.edge, [f"{PATH}2026/11/{number}.jpg" for number in range(5)]
     for address in addresses:

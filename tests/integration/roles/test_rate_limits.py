@@ -1,11 +1,12 @@
 """Rate limiting and the waiting room, with a real HAProxy."""
 
+import csv
 import select
 import socket
-import threading
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
 from http.client import HTTPConnection
 from itertools import count
 
@@ -19,6 +20,8 @@ from tests.support.waiting import eventually
 LIMITS = {"password": 3, "login": 5, "xmlrpc": 0, "checkout": 5, "cart": 5, "search": 5, "product_query": 7, "page": 12}
 PART = '--x\r\nContent-Disposition: form-data; name="{}"\r\n\r\n1\r\n--x--'
 AT_ONCE = 2  # concurrent requests that the web server accepts
+CROWD = 4 * AT_ONCE  # requests that overload it
+HELD = "/slow?seconds=0"  # it lasts as long as `hold_slow_requests`
 BROWSER = {"Accept": "text/html,*/*"}
 # Java's HTTP client sends this Accept header by default.
 REPORTS = {"Content-Type": "application/json", "Accept": "text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2"}
@@ -54,9 +57,14 @@ class _From(HTTPAdapter):
 
 
 @pytest.fixture(scope="module")
-def balancer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BalancerLab]:
+def web() -> Iterator[WebMachine]:
+    with closing(WebMachine("web-1")) as web:
+        yield web
+
+
+@pytest.fixture(scope="module")
+def balancer(tmp_path_factory: pytest.TempPathFactory, web: WebMachine) -> Iterator[BalancerLab]:
     """A load balancer with rate limits. 127.0.0.9 is on the allowlist; 127.0.0.8 is a CDN, and 127.0.0.7 an edge."""
-    web = WebMachine("web-1")
     balancer = BalancerLab(
         tmp_path_factory.mktemp("balancer"), f"check inter 1s fall 3 rise 2 maxconn {AT_ONCE}",
         balancer_server_maxconn=AT_ONCE, balancer_rate_limits=LIMITS,
@@ -67,7 +75,17 @@ def balancer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BalancerLab]:
     balancer.put_up({"web-1": (web.address, 100)})
     yield balancer
     balancer.stop()
-    web.close()
+
+
+def await_requests(balancer: BalancerLab, expected: int) -> None:
+    """Wait until this many requests are at the web server or in its queue."""
+
+    def count_requests() -> int:
+        page = requests.get(f"http://{balancer.address}:{balancer.health_port}/;csv", timeout=30).text
+        rows = {(row["# pxname"], row["svname"]): row for row in csv.DictReader(page.splitlines())}
+        return int(rows["web", "web-1"]["scur"]) + int(rows["web", "BACKEND"]["qcur"])
+
+    eventually(lambda: count_requests() == expected, f"the web server does not have {expected} requests", within_s=20)
 
 
 def test_password_guessing_is_rate_limited(balancer: BalancerLab) -> None:
@@ -295,70 +313,83 @@ def test_client_headers_that_override_the_url_are_removed(balancer: BalancerLab)
     assert "evil" not in Visitor(balancer).ask("/headers", **odd).text
 
 
-def test_a_queued_page_and_the_synthetic_check_are_not_overtaken_by_admitted_visitors(balancer: BalancerLab) -> None:
+def test_admitted_visitors_overtake_no_queued_page_or_synthetic_check(balancer: BalancerLab, web: WebMachine) -> None:
     """They would starve in a long overload: the visitor got a 503, and the check reported an outage."""
     with ExitStack() as stack:
+        sent = count(1)
 
         def send(path: str, headers: dict[str, str]) -> HTTPConnection:
             connection = stack.enter_context(closing(HTTPConnection(balancer.address, balancer.port, timeout=30)))
             connection.request("GET", path, headers=headers)
-            time.sleep(0.1)
+            await_requests(balancer, next(sent))
             return connection
 
-        busy = [send("/slow?seconds=1", {}) for _ in range(AT_ONCE)]
-        queued = [send("/hats/", BROWSER), send("/hats/", {"User-Agent": "thems-shop-check"})]
-        admitted = [send("/slow?seconds=3", {"Cookie": "shop_turn=in"}) for _ in range(AT_ONCE)]
+        with web.hold_slow_requests():
+            busy = [send(HELD, {}) for _ in range(AT_ONCE)]
+            queued = [send("/hats/", BROWSER), send("/hats/", {"User-Agent": "thems-shop-check"})]
+            admitted = [send("/slow?seconds=5", {"Cookie": "shop_turn=in"}) for _ in range(AT_ONCE)]
         assert [one.getresponse().status for one in queued] == [200, 200]
         assert not select.select([one.sock for one in admitted], [], [], 0)[0], "later requests were answered first"
         assert {one.getresponse().status for one in (*busy, *admitted)} == {200}
 
 
-def test_under_overload_shoppers_with_carts_skip_the_waiting_room(balancer: BalancerLab) -> None:
-    crowd = [threading.Thread(target=Visitor(balancer).ask, args=("/slow?seconds=3",)) for _ in range(8)]
-    for one in crowd:
-        one.start()
-    time.sleep(1)
-    early, late, buyer = (Visitor(balancer) for _ in range(3))
-    paid = Visitor(balancer).ask(PAID, "{}", **REPORTS)
-    answer = early.ask("/hats/", **BROWSER)
-    assert (paid.status_code, answer.status_code) == (200, 429)
-    assert "You are in the queue" in answer.text
-    assert early.ask("/?wc-ajax=add_to_cart", "product_id=7", Referer="http://shop/hats/?x").json() == {
-        "error": True, "product_url": "http://shop/hats/?waited=1"
-    }  # fmt: skip
-    assert buyer.ask("/checkout/", **BROWSER, Cookie="woocommerce_items_in_cart=1").status_code == 200
-    assert buyer.ask("/?wc-api=paid", "order=7").status_code == 200
-    for one in crowd:
-        one.join()
+@contextmanager
+def occupied(balancer: BalancerLab, web: WebMachine, clients: int) -> Iterator[ThreadPoolExecutor]:
+    """Keep this many requests at the web server or in its queue. Yield threads for requests that will wait too."""
+    with ThreadPoolExecutor(2 * clients) as threads, web.hold_slow_requests():
+        for _ in range(clients):
+            threads.submit(Visitor(balancer).ask, HELD)
+        await_requests(balancer, clients)
+        yield threads
 
+
+def test_under_overload_shoppers_with_carts_skip_the_waiting_room(balancer: BalancerLab, web: WebMachine) -> None:
+    with occupied(balancer, web, CROWD) as threads:
+        answer = (visitor := Visitor(balancer)).ask("/hats/", **BROWSER)
+        assert (answer.status_code, "You are in the queue" in answer.text) == (429, True)
+        assert visitor.ask("/?wc-ajax=add_to_cart", "product_id=7", Referer="http://shop/hats/?x").json() == {
+            "error": True, "product_url": "http://shop/hats/?waited=1"
+        }  # fmt: skip
+        passing = [
+            threads.submit(Visitor(balancer).ask, PAID, "{}", **REPORTS),
+            threads.submit(Visitor(balancer).ask, "/checkout/", **BROWSER, Cookie="woocommerce_items_in_cart=1"),
+            threads.submit(Visitor(balancer).ask, "/?wc-api=paid", "order=7"),
+        ]
+        await_requests(balancer, CROWD + len(passing))
+    assert [one.result().status_code for one in passing] == [200] * len(passing)
+
+
+@pytest.mark.load_sensitive(reason="HAProxy admits a new visitor each second, so two requests must follow within one")
+def test_after_an_overload_visitors_are_admitted_one_by_one(balancer: BalancerLab, web: WebMachine) -> None:
     def comes_in(visitor: Visitor) -> bool:
         return visitor.ask("/hats/", **BROWSER).status_code == 200
 
+    early, late, *others = (Visitor(balancer) for _ in range(5))
+    with occupied(balancer, web, CROWD):
+        assert not comes_in(early)
+    before = balancer.show()["turned_away"]["rush"]
     early.cookies.set("shop_turn", str(int(time.time()) - 600), domain="127.0.0.1", path="/")
-    others = [Visitor(balancer) for _ in range(3)]
-    (busy := threading.Thread(target=Visitor(balancer).ask, args=("/slow?seconds=10",))).start()  # half the workers
-    eventually(lambda: balancer.show()["servers"]["web-1"]["connections"] == 1, "no worker is busy", within_s=5)
-    assert comes_in(early) or comes_in(early)
-    assert not comes_in(late)
-    assert comes_in(early), "an admitted client must stay admitted"
-    eventually(lambda: comes_in(late), "no other client is admitted", within_s=10)
-    came = [comes_in(other) for other in others]
-    assert not all(came)
-    assert balancer.show()["turned_away"]["rush"] >= 3
-    busy.join()
+    with occupied(balancer, web, AT_ONCE // 2):
+        assert comes_in(early) or comes_in(early)
+        assert not comes_in(late)
+        assert comes_in(early), "an admitted client must stay admitted"
+        eventually(lambda: comes_in(late), "no other client is admitted", within_s=30)
+        came = [comes_in(other) for other in others]
+        assert not all(came)
+    assert balancer.show()["turned_away"]["rush"] >= before + 2
     assert all(comes_in(Visitor(balancer)) for _ in range(3)), "a client waits although all workers are free"
 
 
-def test_slow_readers_do_not_block_other_clients(balancer: BalancerLab) -> None:
-    readers = [socket.socket() for _ in range(5 * AT_ONCE)]
-    for reader in readers:
-        reader.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2048)
-        reader.connect((balancer.address, balancer.port))
-        reader.sendall(b"GET /long HTTP/1.1\r\nHost: shop\r\n\r\n")
-    time.sleep(1)
-    assert Visitor(balancer).ask("/").elapsed.total_seconds() < 5
-    for reader in readers:
-        reader.close()
+def test_slow_readers_do_not_block_other_clients(balancer: BalancerLab, web: WebMachine) -> None:
+    with ExitStack() as stack:
+        readers, before = [stack.enter_context(socket.socket()) for _ in range(5 * AT_ONCE)], web.asked
+        for reader in readers:
+            reader.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2048)
+            reader.connect((balancer.address, balancer.port))
+            reader.sendall(b"GET /long HTTP/1.1\r\nHost: shop\r\n\r\n")
+        eventually(lambda: web.asked == before + len(readers), "the first readers hold the workers", within_s=20)
+        await_requests(balancer, 0)
+        assert Visitor(balancer).ask("/").status_code == 200
 
 
 @pytest.mark.parametrize(
