@@ -12,6 +12,8 @@ from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
 from tests.lab.shop import Shop
+from thems_jobs.lab.acme_server import get_root_certificate_path
+from thems_jobs.lab.http_adapter import create_connection
 from thems_jobs.lab.layout import BALANCERS
 from thems_jobs.netns import use_network
 
@@ -41,13 +43,14 @@ class Crowd:
             self.threads[-1].start()
 
     def _shop(self, click_s: float) -> None:
-        headers = {"Host": urlsplit(self.shop.layout.shop).netloc, "Accept": "text/html", "User-Agent": "Mozilla/5.0"}
+        url, ca_file = self.shop.layout.shop, get_root_certificate_path(self.shop.layout)
+        headers = {"Host": urlsplit(url).netloc, "Accept": "text/html", "User-Agent": "Mozilla/5.0"}
         pause_s = random.uniform(0, click_s)
         with use_network(self.shop.layout.netns):
             while not self.done.wait(pause_s):
                 status = 0
                 try:
-                    with closing(http.client.HTTPConnection(VIP, timeout=60)) as connection:
+                    with closing(create_connection(url, 60, ca_file)) as connection:
                         connection.request("GET", self.path, headers=headers)
                         response = connection.getresponse()
                         response.read()

@@ -1,4 +1,4 @@
-"""A deployed shop with Zabbix: outages ring once and in time, and the dashboard shows data in a browser."""
+"""A deployed shop with Zabbix: outages ring once and in time, planned changes do not, and the dashboard shows data."""
 
 import shutil
 import signal
@@ -11,16 +11,22 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect, sync_playwright
 
+from tests.bench.cpu_limits import cap_php
+from tests.lab.crowd import crowding
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.monitored_shop import WatchedShop
 from tests.lab.real_lab import lab_command
 from tests.lab.shop import PROGRAM
+from tests.lab.wordpress_shop import Browser
 from tests.support.waiting import eventually
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.monitoring.dashboard import list_graphs
+from thems_jobs.lab import mailbox
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3000)]
 PROMISED_S, SETTLED_S = 120, 300
+CAPPED_CORES = 0.2  # of each web server's PHP, so that an overload leaves the host's CPU to the other VMs
+OWNER = "anna@shop.example"
 ACCOUNT = "ALTER USER 'shop'@'%' ACCOUNT"
 # By name: the tier, how many of its VMs, the command that breaks, the one that repairs, and what customers notice.
 OUTAGES = {
@@ -101,6 +107,46 @@ def test_an_outage_rings_once_and_is_resolved_once(shop: WatchedShop, outage: st
         eventually(lambda: not list_open(), "it is not resolved", SETTLED_S)
     events = shop.ask("event.get", time_from=int(began), value=1, tags=[{"tag": "runbook", "value": "shop-down"}])
     assert len(events) == 1, "the 5xx share adds no second alert, not even after the repair"
+
+
+def test_maintenance_mode_is_no_outage(shop: WatchedShop) -> None:
+    began = time.time()
+    with traffic(shop):
+        shop.run("maintenance", "on")
+        try:
+            assert Browser(shop).visit("GET", "/").status_code == 503
+            assert shop.run("status", exit_code=5).output.startswith("Maintenance mode is on")
+            time.sleep(PROMISED_S)  # an outage would have rung by now
+            shop.run("zabbix-sync")
+        finally:
+            shop.run("maintenance", "off")
+        assert Browser(shop).visit("GET", "/").status_code == 200
+        time.sleep(PROMISED_S)  # the 503 responses are still in the access log's metrics
+    assert shop.run("status").output.startswith("Customers can browse and buy.")
+    shop.expect_no_ringing_alert(began)
+
+
+def test_autoscaling_rings_only_for_the_overload_and_the_owner_gets_its_report(shop: WatchedShop) -> None:
+    platform = shop.platform_with({"autoscaling.maximum": 3, "logs.report_to": [OWNER]})
+    before, began = {vm.vmid for vm in shop.tier("web")}, time.time()
+    with cap_php(shop, CAPPED_CORES, lambda: before), crowding(shop, "/?s=dress") as crowd:
+        crowd.grow_to(12, click_s=0.1)
+        run = shop.start("autoscale", "--loop-minutes", "30", "--yes", platform=platform).until_said("Scaled out", 900)
+        run.send(signal.SIGTERM)
+        print(run.wait(), crowd.statuses)
+    assert crowd.statuses.keys() <= {200, 429}
+    (new,) = (vm for vm in shop.tier("web") if vm.vmid not in before)
+    eventually(lambda: shop.has_value(new.name, "thems.health"), "the new web server is not monitored", SETTLED_S)
+
+    (event,) = (claim["name"] for claim in shop.record()["claims"])
+    print(shop.run("scale", "--end", event, "--yes", platform=platform))
+    (mail,) = eventually(
+        lambda: [one for one in mailbox.read_emails(shop.layout.mail) if one["To"] == OWNER], "no report", SETTLED_S
+    )
+    assert event in mailbox.format_email(mail)
+    time.sleep(PROMISED_S)  # the removed VM would have been reported as silent by now
+    shop.run("zabbix-sync")
+    shop.expect_no_ringing_alert(began, but="shop-overloaded")
 
 
 def test_the_start_page_is_the_dashboard_and_every_graph_has_data(shop: WatchedShop) -> None:
