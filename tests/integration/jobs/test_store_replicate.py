@@ -24,7 +24,6 @@ from tests.support.platform_files import whole_example, without_database
 from tests.support.s3_server import KEY, USERS, key_of, login, s3_server, store_in
 from tests.support.sample_clusters import SETTINGS
 from tests.support.sample_database_tier import PLATFORM
-from tests.support.sampling import WHOLE
 from thems_jobs.clients.s3 import Buckets
 from thems_jobs.clock import Stopped, SystemClock
 from thems_jobs.config.platform_file import read_platform
@@ -40,7 +39,6 @@ from thems_jobs.jobs.purge import find_versions, purge_at, read
 from thems_jobs.jobs.store_replicate import Parameters, fetch_sync_marker, replicate
 
 pytestmark = pytest.mark.timeout(300)
-nightly_only = pytest.mark.skipif(not WHOLE, reason="takes a minute, so it runs only in the nightly tests")
 BUCKETS = {
     "uploads": BucketConfig(public=True, version_retention_days=9),
     "backups": BucketConfig(version_retention_days=9),
@@ -273,7 +271,7 @@ def test_an_unreachable_replica_is_a_refusal(places: Places) -> None:
     Places(places.home, places.away, other).run(exit_code=4)
 
 
-@nightly_only
+@pytest.mark.nightly
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, for a disk of its own")
 def test_a_full_replica_is_reported_and_replication_resumes_when_there_is_space(places: Places, tmp_path: Path) -> None:
     for number in range(4):
