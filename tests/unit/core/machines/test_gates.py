@@ -177,7 +177,12 @@ def test_a_held_lease_names_the_holder_and_how_long() -> None:
     refusal = gates.refuse_held_lease(Lease("token", "anna@agent-7", AT + 61.4, AT - 60, "provision"), AT, "UTC")
     assert refusal.reference == "lease-held"
     assert refusal.measured == "held by anna@agent-7 (provision since 2027-01-15 07:59 UTC)"
-    assert "61 s" in refusal.remedy
+    assert refusal.remedy.endswith(" in 61 s.")
+
+
+def test_only_a_vm_that_does_not_run_may_be_removed_by_hand() -> None:
+    assert "remove the VM" in gates.refuse_offline("shop-web-1", "its node is offline").remedy
+    assert gates.refuse_offline("shop-web-1", "its node hangs", runs=True).remedy.startswith("Leave it alone")
 
 
 def with_balancer(facts: Facts, number: int, **changes: Any) -> Facts:

@@ -25,7 +25,13 @@ from tests.support.sample_clusters import (
 )
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.roles.database.facts import Backend, Cluster
-from thems_jobs.core.roles.database.galera import CONDITIONS, PlannedOperation, collect_refusals, evaluate_conditions
+from thems_jobs.core.roles.database.galera import (
+    CONDITIONS,
+    PlannedOperation,
+    collect_refusals,
+    evaluate_conditions,
+    place_member,
+)
 from thems_jobs.core.roles.database.rejoin import compute_gcache_mib, predict_rejoin
 from thems_jobs.core.schema.database import DatabaseCluster
 
@@ -414,3 +420,15 @@ def test_a_longer_outage_is_never_better(one: float, other: float, rate: float) 
     cluster = with_member(make_cluster(), "shop-db-1", write_bytes_s=rate)
     short, long = (predict_rejoin(cluster, "shop-db-3", seconds) for seconds in sorted((one, other)))
     assert (short.by, long.by) != ("SST", "IST")
+
+
+def test_a_new_member_gets_the_emptiest_node_and_a_placed_one_stays() -> None:
+    cluster = make_cluster(nodes=("pve0", "pve1", "pve2", "pve3"))
+    assert place_member(cluster, "shop-db-4").hosts["shop-db-4"] == "pve3"
+    assert place_member(cluster, "shop-db-1") == cluster
+
+
+@pytest.mark.parametrize(("ready", "measured"), [(False, "wsrep_ready OFF"), (None, "wsrep_ready not reported")])
+def test_a_missing_value_is_not_reported_as_off(ready: bool | None, measured: str) -> None:
+    checks = evaluate_conditions(SETTINGS, member(ready=ready)(make_cluster()), NONE)
+    assert [one.measured for one in collect_refusals(checks)] == [measured]

@@ -320,3 +320,17 @@ def test_only_reachable_nodes_of_unknown_state_are_queried() -> None:
 def test_after_the_bootstrap_the_plan_announces_no_second_one() -> None:
     facts = with_member(crashed(stopped(9), stopped(8), stopped(7)), "shop-db-1", seqno=10)
     assert [change.kind for change in recovery.plan(PLATFORM, facts, "shop-db-1").changes] == ["join", "join"]
+
+
+def test_a_resumed_plan_says_what_each_node_is_doing() -> None:
+    facts = with_member(crashed(stopped(9), stopped(8), stopped(-1, NIL_UUID)), "shop-db-1", seqno=9)
+
+    def list_reasons(seen: Facts) -> list[str]:
+        return [change.why for change in recovery.plan(PLATFORM, seen, "shop-db-1").changes]
+
+    assert list_reasons(facts) == [f"{UUID}:8", "it has no data yet"]
+    assert list_reasons(with_machine(facts, "shop-db-3", joining=True)) == [f"{UUID}:8", "it is already joining"]
+
+
+def test_a_healthy_cluster_is_reported_as_such() -> None:
+    assert recovery.plan(PLATFORM, facts_with_databases(PLATFORM), "").finding.startswith("There is nothing to recover")

@@ -258,3 +258,41 @@ def test_a_standby_node_is_discarded_only_with_the_old_data(emptied_for: str, di
     states = {name: replace(s, emptied_for=emptied_for) for name, s in standings(facts).items()}
     facts = seeing(facts, all_member_states=states, machines={**facts.machines, standby.name: standby})
     assert list_targets(facts, Action.AWAIT_DESTROY) == discarded
+
+
+def test_a_refusal_names_what_was_asked_for_even_without_any_backup() -> None:
+    for source, named in (("", "nothing"), (OLD, OLD), (Target(1000), Target(1000).key)):
+        (refusal,) = restore.plan(PLATFORM, damaged(9, 9, 9, copies=()), source, 0.0).refusals
+        assert refusal.measured == f"{named}; newest first: there are none"
+
+
+def test_no_undo_is_offered_without_a_backup_from_before_the_restore() -> None:
+    positions = (Position(UUID, 41, 1000), Position("new cluster", 41, 5000))
+    replayed = replace(COPY, positions=positions, recovery=Recovery(Target(1000).key, 1000))
+    assert restore.describe_result([replayed], OLD, "UTC")[1] == ()
+
+
+def test_the_list_calls_verified_only_what_was_verified() -> None:
+    plain = replace(COPY, size=3 << 19)
+    assert restore.describe_backup(plain, "UTC").split() == [OLD, "1.5", "MiB"]
+    assert restore.describe_backup(replace(plain, proved_at=9.0), "UTC").endswith("MiB  verified")
+    assert "MiB  replayed to 1970-01-01" in restore.describe_backup(replace(plain, recovery=Recovery("", 1000)), "UTC")
+
+
+def test_a_backup_from_the_moment_of_a_wipe_does_not_count_for_the_data_after_it() -> None:
+    facts = damaged(41, 41, 41, running=False)
+    states = {name: replace(s, emptied_for="another", emptied_at=COPY.at) for name, s in standings(facts).items()}
+    assert list_targets(seeing(facts, all_member_states=states), Action.BACKUP) == ["shop-db-1"]
+
+
+def test_no_backup_of_the_current_data_is_read_while_the_nodes_still_take_writes() -> None:
+    now = Backup(5000.0, "shop-db-1", UUID, 90, "/srv/backups/shop-db-1-20261202T010000Z.tar.gz")
+    facts = seeing(damaged(90, 90, 90, copies=(now, COPY)), damage={OLD: ""})
+    assert restore.find_unread_backup(PLATFORM, facts, OLD, 0.0) is None
+
+
+def test_a_resumed_restore_announces_no_loss_once_the_old_data_is_wiped() -> None:
+    facts = damaged(60, 55, 50, running=False)
+    states = {name: replace(s, emptied_for=OLD) for name, s in standings(facts).items()}
+    assert "is removed from the shop" in plan(facts).notes[0]
+    assert plan(seeing(facts, all_member_states=states)).notes == ()

@@ -11,10 +11,11 @@ from tests.support.sample_clusters import MIB, UUID, make_member
 from tests.support.sample_database_tier import PLATFORM, facts_with_databases, follow, members, order
 from tests.support.sample_platforms import AT
 from thems_jobs.core.facts import Facts
-from thems_jobs.core.plan import Action, find_ready_steps
+from thems_jobs.core.plan import Action, Step, find_ready_steps
 from thems_jobs.core.planners import predict
 from thems_jobs.core.planners.warm_pool import is_usable, plan_warm_pool, plan_with_warm_pool
 from thems_jobs.core.roles.database import recovery, restore
+from thems_jobs.core.roles.database.cluster_gates import list_cluster_conditions
 from thems_jobs.core.roles.database.facts import Backup, Member, MemberState
 from thems_jobs.core.roles.database.members import NIL_UUID
 from thems_jobs.core.roles.database.rejoin import compute_ist_window_s, parse_position
@@ -225,3 +226,14 @@ def test_two_members_left_joining_by_a_killed_event_return_to_the_pool_one_at_a_
     platform, facts = with_ready(2), begun("join shop-db-4", "join shop-db-5")
     _, done = follow(platform, facts, lambda facts: plan_warm_pool(platform, facts), random.Random(seed))
     assert order(done, "await-sync shop-db-5", "leave shop-db-4", "leave shop-db-5")
+
+
+@pytest.mark.parametrize(
+    ("changes", "measured"),
+    [({"write_bytes_s": rate(24)}, "IST: the gcache covers it for "), ({"write_bytes_s": None}, "SST (accepted)")],
+)
+def test_the_plan_promises_ist_only_while_the_gcache_covers_it(changes: dict[str, object], measured: str) -> None:
+    steps = [Step(Action.JOIN, "shop-db-4")]
+    checks = list_cluster_conditions(with_ready(1), asleep(0, NOON, **changes), steps, {"db": 5})
+    (check,) = (one for one in checks if one.reference == "galera-outage-needs-sst")
+    assert check.measured.startswith(measured)
