@@ -35,7 +35,7 @@ ORDER_TABLES = {
 }  # fmt: skip
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def new(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NewShop]:
     """The lab's database nodes get more memory: their 512 MiB run out once the buffer pool is full."""
     with restore("minio", tmp_path_factory.mktemp("shop")) as shop:
@@ -43,13 +43,6 @@ def new(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NewShop]:
         for command in (("template", "build"), ("provision",)):
             shop.run(*command, "--yes")
         yield NewShop(**vars(shop))
-
-
-@pytest.fixture(autouse=True)
-def _empty_shop(new: NewShop) -> Iterator[None]:
-    yield
-    new.drop_tables()
-    new.forget_shop()
 
 
 def multiply_orders(old: OldSite) -> None:

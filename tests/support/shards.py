@@ -14,8 +14,8 @@ SPLITS = {
     "simulation/test_every_kill.py": 9, "simulation/test_year_of_nights.py": 4, "bench/test_object_stores.py": 2,
     "lab/test_customize.py": 2, "lab/test_fault_matrix.py": 13, "lab/test_kill.py": 2, "lab/test_logs.py": 2,
     "lab/test_minio.py": 4, "lab/test_monitoring.py": 3, "lab/test_nights.py": 2, "lab/test_store.py": 7,
-    "lab/test_shop_alerts.py": 2, "lab/database/test_added_parts.py": 2,
-    "lab/database/test_database_upgrade.py": 2,
+    "bench/test_import.py": 2, "lab/test_shop_alerts.py": 2,
+    "lab/database/test_added_parts.py": 2, "lab/database/test_database_upgrade.py": 2,
     "lab/database/test_point_in_time.py": 6, "lab/database/test_secret_rotation.py": 3,
     "lab/database/test_wordpress_faults.py": 4, "lab/database/test_import.py": 3,
 }  # fmt: skip
