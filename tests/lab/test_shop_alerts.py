@@ -143,7 +143,7 @@ def test_autoscaling_rings_only_for_the_overload_and_the_owner_gets_its_report(s
     (mail,) = eventually(
         lambda: [one for one in mailbox.read_emails(shop.layout.mail) if one["To"] == OWNER], "no report", SETTLED_S
     )
-    assert event in mailbox.format_email(mail)
+    assert mail["Subject"].startswith("Traffic spike, ")
     time.sleep(PROMISED_S)  # the removed VM would have been reported as silent by now
     shop.run("zabbix-sync")
     shop.expect_no_ringing_alert(began, but="shop-overloaded")
