@@ -11,7 +11,7 @@ from tests.support.sample_database_tier import PLATFORM, crashed, facts_with_dat
 from thems_jobs.core.facts import Facts, Phase, Unknown
 from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.roles.database.cluster_gates import check_cluster_gates, list_cluster_conditions
-from thems_jobs.core.roles.database.members import build_cluster
+from thems_jobs.core.roles.database.members import NIL_UUID, build_cluster
 
 OTHER = "99999999-2222-3333-4444-555555555555"
 HEALTHY = facts_with_databases(PLATFORM)
@@ -106,3 +106,15 @@ def test_a_joining_node_is_compared_with_the_members_that_report_a_position(
         cluster = with_member(cluster, name, **missing)
     facts = seeing(ONE_DOWN, cluster=cluster, member_states={"shop-db-3": stopped(10**9)})
     assert {one for one in list_references(facts, "join shop-db-3") if one.startswith("recovery-")} == refused
+
+
+def test_an_empty_node_hides_no_later_one_that_would_lose_data() -> None:
+    facts = seeing(FOREIGN, member_states={"shop-db-4": stopped(-1, NIL_UUID), "shop-db-3": stopped(5, OTHER)})
+    assert "recovery-uuids-differ" in list_references(facts, "join shop-db-4", "join shop-db-3")
+
+
+def test_a_state_transfer_ends_no_other_exception() -> None:
+    facts = without(PLATFORM, HEALTHY, "shop-db-3", lambda machine: replace(machine, joining=True))
+    facts = seeing(facts, cluster=with_proxy(cluster_in(facts), "shop-proxy-2", writer="shop-db-2"))
+    assert "proxies-disagree" in list_references(facts, "await-sync shop-db-3")
+    assert "proxies-disagree" not in list_references(facts, "await-sync shop-db-3", "drain shop-db-2")

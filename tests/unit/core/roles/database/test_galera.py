@@ -432,3 +432,31 @@ def test_a_new_member_gets_the_emptiest_node_and_a_placed_one_stays() -> None:
 def test_a_missing_value_is_not_reported_as_off(ready: bool | None, measured: str) -> None:
     checks = evaluate_conditions(SETTINGS, member(ready=ready)(make_cluster()), NONE)
     assert [one.measured for one in collect_refusals(checks)] == [measured]
+
+
+def judge_subjects(cluster: Cluster, reference: str) -> dict[str, bool | None]:
+    return {one.subject: one.ok for one in evaluate_conditions(SETTINGS, cluster, NONE) if one.reference == reference}
+
+
+def test_a_tier_without_members_is_not_reachable() -> None:
+    assert judge_subjects(make_cluster(members={}), "database-unreachable") == {"tier db": False}
+
+
+def test_only_the_member_outside_the_majoritys_view_is_blamed() -> None:
+    found = judge_subjects(member(view=8)(make_cluster()), "galera-views-differ")
+    assert found == {"shop-db-1": True, "shop-db-2": False, "shop-db-3": True}
+
+
+def test_the_limits_of_lag_are_inclusive() -> None:
+    limits = member(receive_queue=SETTINGS.receive_queue_limit, flow_control_ratio=SETTINGS.flow_control_limit_ratio)
+    assert references(limits(make_cluster())) == []
+
+
+def test_a_silent_proxy_passes_no_check_and_hides_no_fault_of_the_other() -> None:
+    cluster = make_cluster(proxies={"shop-proxy-1": Unknown("timed out"), "shop-proxy-2": make_proxy(writer="")})
+    assert judge_subjects(cluster, "proxies-disagree") == {"shop-proxy-1": None, "shop-proxy-2": False}
+    assert judge_subjects(cluster, "proxy-settings")["shop-proxy-1"] is None
+
+
+def test_the_only_member_must_be_the_writer_unless_it_is_a_donor() -> None:
+    assert "proxies-disagree" in references(proxy(writer="")(make_cluster(1)))
