@@ -94,7 +94,7 @@ test-lab: venv-dev ## tests on lab VMs (root)
 
 test-all: venv-dev packages-bench ## all tests and benchmarks, in shards; continues if stopped: make test-all WOOCOMMERCE=FOLDER (root, over a day)
 	@$(if $(SHARDS),,$(MAKE) --no-print-directory check docs test-groovy test-payu test-python313 WOOCOMMERCE=)
-	@.venv/bin/python -m tests.support.run_all $(SHARDS)
+	@exec setpriv --pdeathsig TERM .venv/bin/python -m tests.support.run_all $(SHARDS) # it stops if make is killed
 
 # The others in tests/lab/database use MariaDB's own commands.
 PERCONA_TESTS := $(addprefix tests/lab/database/test_database_,replace.py partition.py recover.py restore.py)

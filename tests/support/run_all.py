@@ -135,6 +135,9 @@ def main(words: list[str]) -> int:
     except json.JSONDecodeError as error:
         print(f"{RESULTS}:{error.lineno} is not JSON. After a merge conflict, keep either side.", file=sys.stderr)
         return 2
+    except (AttributeError, TypeError) as error:
+        print(f"{RESULTS} has no results by shard ({error}). Restore it with git checkout.", file=sys.stderr)
+        return 2
     due = [shard for shard in shards if is_due(last.get(shard.name), commit)]
     for warning in list_warnings(commit):
         print(warning, file=sys.stderr)

@@ -11,7 +11,9 @@ from pathlib import Path
 # Each with the file that names its version.
 COMPONENTS = {"wordpress": "wp-includes/version.php", "woocommerce": "woocommerce.php", "storefront": "style.css"}
 VERSION = re.compile(r"^(?:[ *]*Version:\s*|\$wp_version = ')([\w.-]+)", re.MULTILINE)
-RELEASES = [str(Path(folder).absolute()) for folder in os.environ.get("WOOCOMMERCE", "").split(":") if folder]
+RELEASES = [
+    str(Path(folder).expanduser().absolute()) for folder in os.environ.get("WOOCOMMERCE", "").split(":") if folder
+]
 WOOCOMMERCE = RELEASES[-1] if RELEASES else ""
 MISSING = "NOT RUN: needs WOOCOMMERCE=FOLDER, with the unpacked wordpress, woocommerce and storefront"
 

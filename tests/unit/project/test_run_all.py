@@ -134,6 +134,18 @@ def test_a_killed_run_leaves_no_shard_running(project: Project) -> None:
     assert (project.folder / ".cache/cleaned").exists()
 
 
+def test_killing_make_stops_the_run(project: Project) -> None:
+    (recipe,) = (line for line in (CHECKOUT / "Makefile").read_text().splitlines() if "tests.support.run_all" in line)
+    (project.folder / "Makefile").write_text(f"all:\n{recipe.replace('.venv/bin/python', sys.executable)}\n")
+    project.commit(a=WAITS_ONCE)
+    environment = os.environ | {"WOOCOMMERCE": ".cache", "MAKEFLAGS": "", "SHARDS": ""}
+    with subprocess.Popen(["make"], cwd=project.folder, env=environment, stdout=subprocess.PIPE) as make:
+        eventually((project.folder / ".cache/began").exists, "the shard does not start", 120)
+        make.kill()
+        make.communicate(timeout=120)  # until pytest has closed the pipe too
+    assert (project.folder / ".cache/cleaned").exists()
+
+
 def test_a_second_run_waits_for_a_running_shard_and_does_not_repeat_it(project: Project) -> None:
     project.commit(a=AWAITS_RELEASE)
     with project.start() as first:
@@ -218,6 +230,9 @@ def test_bad_input_is_explained(project: Project) -> None:
     project.commit(a=PASSES)
     (project.folder / "tests/results.json").write_text("{\n<<<<<<< HEAD")
     assert "results.json:2 is not JSON" in project.run(2)
+    for damaged in ("[]", '{"unit": {"commit": "x"}}'):
+        (project.folder / "tests/results.json").write_text(damaged)
+        assert "results.json has no results by shard" in project.run(2)
     (project.folder / ".cache/storefront/style.css").unlink()
     mistakes = project.run(2, "tset")
     assert "no shard matches tset" in mistakes

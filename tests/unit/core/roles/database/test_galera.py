@@ -460,3 +460,23 @@ def test_a_silent_proxy_passes_no_check_and_hides_no_fault_of_the_other() -> Non
 
 def test_the_only_member_must_be_the_writer_unless_it_is_a_donor() -> None:
     assert "proxies-disagree" in references(proxy(writer="")(make_cluster(1)))
+
+
+@pytest.mark.parametrize(("breaking", "ok"), [(cluster_(), True), (silent_proxy, None)])
+def test_a_member_is_known_not_to_be_the_writer_only_if_all_proxies_respond(
+    breaking: Breaking, ok: bool | None
+) -> None:
+    checks = evaluate_conditions(SETTINGS, breaking(make_cluster()), PlannedOperation("restart", "shop-db-2"))
+    assert [one.ok for one in checks if one.reference == "galera-writer"] == [ok]
+
+
+@pytest.mark.parametrize(
+    ("count", "operation", "measured"),
+    [
+        (2, PlannedOperation("add", "shop-db-3"), "3 in the end"),
+        (4, PlannedOperation("remove", "shop-db-4"), "3 without it, 3 in the end"),
+    ],
+)
+def test_the_final_size_follows_from_the_operation(count: int, operation: PlannedOperation, measured: str) -> None:
+    checks = evaluate_conditions(SETTINGS, make_cluster(count), operation)
+    assert [(one.measured, one.ok) for one in checks if one.reference == "galera-majority"] == [(measured, True)]
