@@ -124,10 +124,7 @@ def _format_headline(day: Day, zone: str) -> str:
     traffic, sales = day.traffic, day.sales
     orders = sales.orders if sales else traffic.orders
     people = humanize.format_count(traffic.visitors, "person", "people") if traffic.visitors else "No one"
-    if len(traffic.silent) == len(day.span.columns):
-        visited = "The number of visitors is unknown"
-    else:
-        visited = f"{people} visited the shop"
+    visited = "The number of visitors is unknown" if _has_no_logs(day) else f"{people} visited the shop"
     if not _knows_orders(traffic, sales):
         return f"{format_period(day, zone)}: {visited}."
     placed = humanize.format_count(orders, "order") if orders else "no orders"
@@ -190,7 +187,8 @@ def build_key_figures(day: Day, earlier: Earlier, zone: str) -> list[Number]:
 
     traffic, sales = day.traffic, day.sales
     people, ordered = visitors(traffic, sales), int(orders(traffic, sales))
-    found = [Number("Visitors", f"{traffic.visitors:,}", against(people, visitors) if people else ())]
+    counted = "–" if _has_no_logs(day) else f"{traffic.visitors:,}"
+    found = [Number("Visitors", counted, against(people, visitors) if people else ())]
     if _knows_orders(traffic, sales):
         found.append(Number("Orders", f"{ordered:,}", against(ordered, orders)))
     if sales:
@@ -206,6 +204,10 @@ def build_key_figures(day: Day, earlier: Earlier, zone: str) -> list[Number]:
     return found
 
 
+def _has_no_logs(day: Day) -> bool:
+    return len(day.traffic.silent) == len(day.span.columns)
+
+
 def _day_named(span: TimeRange, days: int, zone: str) -> str:
     if days == 1:
         return f"on {datetime.fromtimestamp(shift_days_back(span, 1, zone).start, ZoneInfo(zone)):%A}"
@@ -216,9 +218,7 @@ def list_remarks(day: Day, platform: Platform) -> list[str]:
     """Return non-technical remarks on errors, waiting visitors, payments, bots and attacks."""
     traffic, sales, sentences = day.traffic, day.sales, list[str]()
     if traffic.silent:
-        sentences.append(
-            f"No visits were recorded {_hours(day, platform.time_zone)}, so there were more visitors than shown."
-        )
+        sentences.append(f"No visits were recorded {_hours(day, platform.time_zone)}, so some visitors may be missing.")
     if traffic.requests:
         unlucky = humanize.format_count(traffic.unlucky, "visitor") if traffic.unlucky else "No visitor"
         median = format_seconds(max(traffic.half_ms, 100))  # the page cache takes less, which would show as "0.0 s"

@@ -64,7 +64,7 @@ def render_plan(plan: Plan, measured: Mapping[str, float], refusals: Sequence[Re
         table = make_table("VM", "change", "node", "reason", "expected", right=["expected"])
         for change in plan.changes:
             style = CHANGE_STYLES.get(change.kind, "")
-            expected = takes.get(change.machine)
+            expected = takes.pop(change.machine, None)  # it covers all rows of that VM
             table.add_row(
                 make_text(change.machine, "bold"), make_text(change.kind, style), make_text(change.node or "–"),
                 make_text(change.reason), _expectation(expected),

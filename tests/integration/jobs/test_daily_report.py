@@ -170,9 +170,10 @@ def test_gaps_in_the_logs_are_reported(store: LogStore, platform: Platform) -> N
     store.take(map(json.dumps, notes), "shop-web-1")
     day = day_in(store, span)
     known = " ".join(build_context(day, {}, platform)["known"])
-    assert "No visits were recorded from 12:00 to 0:00, so there were more visitors than shown." in known
+    assert "No visits were recorded from 12:00 to 0:00, so some visitors may be missing." in known
     nothing = day_in(store, compute_day_range(date(2026, 11, 5), ZONE))
     assert "is unknown" in format_summary(nothing, ZONE)
+    assert build_context(nothing, {}, platform)["numbers"][0].shown == "–", "unknown is not zero"
 
 
 def test_visitor_input_is_escaped(store: LogStore, platform: Platform, browser: Browser, tmp_path: Path) -> None:

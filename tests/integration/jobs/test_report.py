@@ -319,3 +319,13 @@ def test_job_drift_is_shown_as_a_diff_without_vm_details(opened: Open) -> None:
         ("gates", "job-definition-invalid")
     ]
     assert suite.get("tests") == "4"
+
+
+def test_the_plan_shows_a_vms_time_once_and_only_the_gates_that_were_checked(opened: Open) -> None:
+    plan = (outcome := sample_outcomes.done()).plan
+    twice = replace(plan, changes=(plan.changes[0], replace(plan.changes[0], kind="remove")))
+    page = opened(replace(outcome, plan=twice))
+    times = page.locator('tr:has(.change) [data-label="Expected"]').all_inner_texts()
+    assert [text == "–" for text in times] == [False, True]
+    gates = page.locator(".gates").inner_text()
+    assert ("the template exists" in gates, "run lock acquired" in gates) == (True, False)

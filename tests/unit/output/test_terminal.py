@@ -192,3 +192,10 @@ def test_every_action_s_progress_text_fits_its_column() -> None:
 )  # fmt: skip
 def test_durations_read_well_at_every_size(seconds: float, text: str) -> None:
     assert humanize.format_seconds(seconds) == text
+
+
+def test_a_vm_with_two_changes_has_its_time_only_once() -> None:
+    plan = sample_outcomes.scale_plan()
+    twice = replace(plan, changes=(plan.changes[0], replace(plan.changes[0], kind="remove")))
+    rows = [row for row in printed(terminal.render_plan(twice, {}), 200).splitlines() if row.startswith("shop-web")]
+    assert ["estimated" in row for row in rows] == [True, False]
