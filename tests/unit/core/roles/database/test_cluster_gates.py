@@ -8,10 +8,12 @@ import pytest
 from tests.support.fact_builders import cluster_in, seeing, with_machine
 from tests.support.sample_clusters import with_member, with_proxy
 from tests.support.sample_database_tier import PLATFORM, crashed, facts_with_databases, stopped, with_writer, without
-from thems_jobs.core.facts import Facts, Phase, Unknown
+from thems_jobs.core.facts import Facts, Phase, Unknown, UnmanagedVm
+from thems_jobs.core.machines.gates import check_gates
 from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.roles.database.cluster_gates import check_cluster_gates, list_cluster_conditions
 from thems_jobs.core.roles.database.members import NIL_UUID, build_cluster
+from thems_jobs.core.roles.registry import compute_tier_usages
 
 OTHER = "99999999-2222-3333-4444-555555555555"
 HEALTHY = facts_with_databases(PLATFORM)
@@ -118,3 +120,10 @@ def test_a_state_transfer_ends_no_other_exception() -> None:
     facts = seeing(facts, cluster=with_proxy(cluster_in(facts), "shop-proxy-2", writer="shop-db-2"))
     assert "proxies-disagree" in list_references(facts, "await-sync shop-db-3")
     assert "proxies-disagree" not in list_references(facts, "await-sync shop-db-3", "drain shop-db-2")
+
+
+@pytest.mark.parametrize(("target", "references"), [("shop-db-1", ["node-offline"]), ("shop-web-1", [])])
+def test_a_member_on_an_offline_node_blocks_only_the_database(target: str, references: list[str]) -> None:
+    facts = replace(HEALTHY, unreachable_vms=(UnmanagedVm(1303, "shop-db-4", "shop", "node pve3 is offline"),))
+    found = check_gates(PLATFORM, facts, compute_tier_usages(PLATFORM, facts), [Step(Action.CONVERGE, target)], ())
+    assert [one.reference for one in found] == references

@@ -29,6 +29,7 @@ from thems_jobs.core.roles.database.galera import (
     CONDITIONS,
     PlannedOperation,
     collect_refusals,
+    compute_majority,
     evaluate_conditions,
     place_member,
 )
@@ -480,3 +481,7 @@ def test_a_member_is_known_not_to_be_the_writer_only_if_all_proxies_respond(
 def test_the_final_size_follows_from_the_operation(count: int, operation: PlannedOperation, measured: str) -> None:
     checks = evaluate_conditions(SETTINGS, make_cluster(count), operation)
     assert [(one.measured, one.ok) for one in checks if one.reference == "galera-majority"] == [(measured, True)]
+
+
+def test_a_majority_is_more_than_half_and_at_least_two() -> None:
+    assert [compute_majority(members) for members in range(1, 8)] == [2, 2, 2, 3, 3, 4, 4]
