@@ -49,6 +49,16 @@ def with_workers(*programs: "subprocess.Popen[bytes]") -> list[int]:
     return [*parents, *map(int, said.stdout.split())]
 
 
+def connect_tls(port: int, authority: trustme.CA, visitor: str = VISITOR) -> http.client.HTTPConnection:
+    """Return an HTTP/1.1 connection from this client IP to the shop at a local port."""
+    context = ssl.create_default_context()
+    authority.configure_trust(context)
+    line = socket.create_connection(("127.0.0.1", port), 20, source_address=(visitor, 0))
+    browser = http.client.HTTPConnection(SHOP, timeout=20)
+    browser.sock = context.wrap_socket(line, server_hostname=SHOP)
+    return browser
+
+
 class Edge:
     """An edge cache. `home` is the origin's HOST:PORT; the origin has a certificate from the CA `authority`."""
 
@@ -86,12 +96,7 @@ class Edge:
 
     def connect(self, visitor: str = VISITOR) -> http.client.HTTPConnection:
         """Return an HTTP/1.1 connection from this client IP."""
-        context = ssl.create_default_context()
-        self.authority.configure_trust(context)
-        line = socket.create_connection(("127.0.0.1", self.port), 20, source_address=(visitor, 0))
-        browser = http.client.HTTPConnection(SHOP, timeout=20)
-        browser.sock = context.wrap_socket(line, server_hostname=SHOP)
-        return browser
+        return connect_tls(self.port, self.authority, visitor)
 
     def certificate(self) -> bytes:
         """Return the TLS certificate that the edge presents."""

@@ -146,7 +146,7 @@ balancer_forwarding_headers:
 balancer_client_headers:
   - (^|[\W_])((client|real|remote|user|ak)?ip(v[46])?|addr|forwarded)([\W_]|$)
   - (^|[\W_])(ip)?(country(code)?|continent|city|region|latitude|longitude|geo(ip|location)?|edgescape)([\W_]|$)
-  - (^|[\W_])(https|ssl|scheme|proto)$|^x.((original|real|remote|http).)?host|^remote.host$
+  - (^|[\W_])(https|ssl|(?<!^sec-ch-prefers-color-)scheme|proto)$|^x.((original|real|remote|http).)?host|^remote.host$
   - ^(cf.(visitor|postal|timezone|metro)|cloudfront.viewer|x.envoy.external|(x.)?coming.from)
 # Requests allowed per client IP in ten minutes, by kind; and the networks that are exempt.
 balancer_rate_limits: {}
