@@ -25,9 +25,9 @@ import requests
 import trustme
 import yaml
 
-from tests.integration.roles.test_stock import ADA, OPEN
 from tests.integration.vm_tools.test_thems_galera_backups import SSH, UUID, Machine
 from tests.support.balancer_lab import ROLES
+from tests.support.loopback_buyers import ADA, OPEN
 from tests.support.loopback_galera import ACTIVATE
 from tests.support.loopback_shop import LoopbackShop, loopback_shop
 from tests.support.mysql_server import GOLDEN, JOBS_PASSWORD, SHOP_PASSWORD, MysqlServer, create_server

@@ -4,10 +4,9 @@ Run: WOOCOMMERCE=FOLDER make test-integration
 """
 
 import json
-import re
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from itertools import count
 from threading import Barrier
 from typing import Any
@@ -16,9 +15,9 @@ from urllib.parse import urlencode
 import pytest
 import requests
 
-from tests.support.loopback_galera import loopback_galera
-from tests.support.loopback_shop import LoopbackShop, loopback_shop
-from tests.support.web_lab import WebLab
+from tests.support.look_alikes import run_plugin
+from tests.support.loopback_buyers import OPEN, Buyer, run_galera_shop, run_web_servers
+from tests.support.loopback_shop import LoopbackShop
 
 pytestmark = [
     pytest.mark.timeout(3000),
@@ -26,20 +25,8 @@ pytestmark = [
 ]
 
 BUYERS, PIECES, ROUNDS = 12, 5, 20
-ADA = {"first_name": "Ada", "last_name": "L", "address_1": "Street 1", "city": "Berlin", "postcode": "10115",
-       "country": "DE", "email": "ada@example.com", "phone": "1"}  # fmt: skip
-OPEN = """
-update_option('woocommerce_coming_soon', 'no');
-update_option('woocommerce_notify_no_stock_amount', 0);
-update_option('woocommerce_cod_settings', ['enabled' => 'yes']);
-wp_insert_post(['post_type' => 'page', 'post_status' => 'publish', 'post_title' => 'Classic',
-    'post_name' => 'classic-checkout', 'post_content' => '[woocommerce_checkout]']);
-$product = new WC_Product_Simple();
-$product->set_props(['name' => 'Dress', 'regular_price' => 90, 'manage_stock' => true, 'status' => 'publish']);
-echo $product->save();
-"""
 # A plugin for these tests: /?stock=STEP&given=JSON runs one of its functions in a request of its own.
-STEPS = r"""<?php
+STEPS = r"""
 namespace Steps;
 
 function create(array $props, ?array $sizes): array {
@@ -90,26 +77,14 @@ isset($_GET['stock']) && add_action('wp_loaded', function () {
 
 @pytest.fixture(scope="module")
 def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LoopbackShop]:
-    """A shop with read/write splitting on three database nodes."""
-    with (
-        loopback_galera(tmp_path_factory.mktemp("galera")) as cluster,
-        loopback_shop(tmp_path_factory.mktemp("shop"), cluster.build_settings()) as shop,
-    ):
-        cluster.await_readers(*cluster.nodes[1:])
-        (shop.release / "wp-content" / "mu-plugins" / "steps.php").write_text(STEPS)
+    with run_galera_shop(tmp_path_factory) as shop, run_plugin(shop, "steps", STEPS):
         yield shop
 
 
 @pytest.fixture(scope="module")
 def machines(shop: LoopbackShop, tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[str]]:
-    """The URLs of two web servers."""
-    machines = [WebLab(tmp_path_factory.mktemp("web"), shop.release) for _ in range(2)]
-    for machine in machines:
-        (machine.home / "settings.json").write_bytes((shop.home / "settings.json").read_bytes())
-        machine.start()
-    yield [machine.url for machine in machines]
-    for machine in machines:
-        machine.stop()
+    with run_web_servers(shop, tmp_path_factory) as urls:
+        yield urls
 
 
 def locate_step(machine: str, step: str, *given: object) -> str:
@@ -176,50 +151,19 @@ def test_stock_status_follows_the_quantity(shop: LoopbackShop, machines: list[st
     assert before > 2, "the changes were not interleaved"
 
 
-@dataclass
-class Buyer:
-    """A shopper with one item in the cart, who orders through the classic or the block checkout."""
-
-    browser: requests.Session
-    url: str
-    product: int
-    classic: bool
-    nonce: str = field(default="")
-
-    def __post_init__(self) -> None:
-        store = f"{self.url}/wp-json/wc/store/v1/cart"
-        self.nonce = self.browser.get(store, timeout=120).headers["Nonce"]
-        piece, headers = {"id": self.product, "quantity": 1}, {"Nonce": self.nonce}
-        assert self.browser.post(f"{store}/add-item", json=piece, headers=headers, timeout=120).status_code == 201
-        if self.classic:
-            page = self.browser.get(f"{self.url}/classic-checkout/", timeout=120).text
-            (self.nonce,) = re.findall(r'name="woocommerce-process-checkout-nonce" value="(\w+)"', page)
-
-    def orders(self) -> bool:
-        """Return whether the shop accepted the order."""
-        self.browser.close()  # Apache may have closed the idle connection during the wait for other shoppers
-        if self.classic:
-            form = {f"billing_{key}": value for key, value in ADA.items()}
-            form |= {"payment_method": "cod", "woocommerce-process-checkout-nonce": self.nonce}
-            result = self.browser.post(f"{self.url}/?wc-ajax=checkout", data=form, timeout=300).json()
-            assert result["result"] == "success" or "in stock" in result["messages"], result
-            return bool(result["result"] == "success")
-        given = {"billing_address": ADA, "payment_method": "cod"}
-        url = f"{self.url}/wp-json/wc/store/v1/checkout"
-        answer = self.browser.post(url, json=given, headers={"Nonce": self.nonce}, timeout=300)
-        assert answer.ok or "stock" in answer.json()["code"], answer.text
-        return answer.ok
+def orders(buyer: Buyer) -> bool:
+    """Return whether the shop accepted the order. Only a lack of stock is a reason not to."""
+    result = buyer.check_out().json()
+    assert "order_id" in result or "stock" in result.get("code", result.get("messages")), result
+    return "order_id" in result
 
 
 def test_no_item_is_sold_twice(shop: LoopbackShop, machines: list[str]) -> None:
     """Unmodified WooCommerce sells up to eight items from a stock of five. What a race leaves can be bought."""
     product = int(shop.php(OPEN))
-    host = shop.address.removeprefix("http://")
 
     def come(number: int) -> Buyer:
-        browser = requests.Session()
-        browser.headers["Host"] = host
-        return Buyer(browser, machines[number % 2], product, number % 4 < 2)
+        return Buyer(shop, machines[number % 2], product, number % 4 < 2)
 
     for _ in range(ROUNDS):
         shop.php(f"$p = wc_get_product({product}); $p->set_stock_quantity({PIECES}); $p->save();")
@@ -227,7 +171,7 @@ def test_no_item_is_sold_twice(shop: LoopbackShop, machines: list[str]) -> None:
 
         def buy(buyer: Buyer, together: Barrier = together) -> bool:
             together.wait()
-            return buyer.orders()
+            return orders(buyer)
 
         with ThreadPoolExecutor(BUYERS) as pool:
             sold = sum(pool.map(buy, list(pool.map(come, range(BUYERS)))))
@@ -235,5 +179,5 @@ def test_no_item_is_sold_twice(shop: LoopbackShop, machines: list[str]) -> None:
         assert sold <= PIECES
         status = "instock" if sold < PIECES else "outofstock"
         assert run_step(shop, machines[0], "read", product) == [expect(PIECES - sold, status)]
-        assert all(come(number).orders() for number in range(PIECES - sold)), "a refused order still reserves an item"
+        assert all(orders(come(number)) for number in range(PIECES - sold)), "a refused order still reserves an item"
         assert run_step(shop, machines[1], "read", product) == [expect(0, "outofstock")]

@@ -1,0 +1,130 @@
+"""With the released WooCommerce, a cart that is sent twice makes one order, and no checkout waits for email."""
+
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from hashlib import md5
+
+import pytest
+import requests
+
+from tests.support.look_alikes import run_plugin
+from tests.support.loopback_buyers import ADA, OPEN, Buyer, run_galera_shop, run_web_servers
+from tests.support.loopback_shop import LoopbackShop
+from tests.support.waiting import eventually
+
+pytestmark = [pytest.mark.timeout(900), pytest.mark.woocommerce]
+
+# Two gateways that leave the cart filled: a card is charged at once, a bank's page follows. Each email waits until
+# the file `hold` is gone, and adds its recipient to the file `mails`.
+PLUGIN = """
+add_filter('woocommerce_payment_gateways', fn($all) => [...$all, ...array_map(fn($id) =>
+    new class ($id) extends WC_Payment_Gateway {
+        function __construct($id) { [$this->id, $this->enabled] = [$id, 'yes']; }
+        function process_payment($order_id) {
+            $this->id === 'card' && wc_get_order($order_id)->payment_complete();
+            $url = $this->id === 'card' ? $this->get_return_url(wc_get_order($order_id)) : 'https://bank.example/';
+            return ['result' => 'success', 'redirect' => $url];
+        }
+    }, ['card', 'bank'])]);
+add_filter('pre_wp_mail', function ($_, $mail) {
+    for (; is_file(ABSPATH . '../hold'); clearstatcache()) usleep(100000);
+    return (bool) file_put_contents(ABSPATH . '../mails', "{$mail['to']}\\n", FILE_APPEND);
+}, 10, 2);
+"""
+BOTH = pytest.mark.parametrize("classic", [False, True], ids=["block", "classic"])
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LoopbackShop]:
+    with run_galera_shop(tmp_path_factory) as shop, run_plugin(shop, "gateways", PLUGIN):
+        yield shop
+
+
+@pytest.fixture(scope="module")
+def machines(shop: LoopbackShop, tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[str]]:
+    with run_web_servers(shop, tmp_path_factory) as urls:
+        yield urls
+
+
+@pytest.fixture(scope="module")
+def product(shop: LoopbackShop) -> int:
+    return int(shop.php(f"{OPEN} wc_update_product_stock($product, 1000);"))
+
+
+def count_orders(shop: LoopbackShop) -> int:
+    return int(shop.php("echo count(wc_get_orders(['limit' => -1, 'return' => 'ids']));"))
+
+
+def read_outcome(response: requests.Response) -> tuple[int, str]:
+    """Return the order's ID, and where the browser goes next."""
+    result = response.json()
+    assert "order_id" in result, result
+    return result["order_id"], result.get("redirect") or result["payment_result"]["redirect_url"]
+
+
+@BOTH
+@pytest.mark.parametrize("payment", ["cod", "card", "bank"])
+def test_a_cart_sent_twice_at_once_makes_one_order(
+    shop: LoopbackShop, machines: list[str], product: int, classic: bool, payment: str
+) -> None:
+    before, buyer = count_orders(shop), Buyer(shop, machines[0], product, classic)
+    with ThreadPoolExecutor() as threads:
+        first, second = threads.map(lambda url: read_outcome(buyer.check_out(url, payment)), machines)
+    assert first == second
+    assert read_outcome(buyer.check_out(payment=payment)) == first, "a repeat after a lost response"
+    assert count_orders(shop) == before + 1
+
+
+def test_a_cart_token_sent_twice_at_once_makes_one_order(shop: LoopbackShop, machines: list[str], product: int) -> None:
+    buyer = Buyer(shop, machines[0], product, classic=False)
+    buyer.browser.cookies.clear()
+    buyer.browser.headers["Cart-Token"] = buyer.token
+    with ThreadPoolExecutor() as threads:
+        first, second = map(read_outcome, threads.map(buyer.check_out, machines))
+    assert first == second
+
+
+@BOTH
+def test_the_same_cart_can_be_ordered_again(
+    shop: LoopbackShop, machines: list[str], product: int, classic: bool
+) -> None:
+    buyer = Buyer(shop, machines[0], product, classic)
+    first = read_outcome(buyer.check_out())
+    buyer.fill_cart()
+    assert read_outcome(buyer.check_out()) != first
+
+
+@BOTH
+def test_a_forged_session_gets_no_confirmation(
+    shop: LoopbackShop, machines: list[str], product: int, classic: bool
+) -> None:
+    buyer = Buyer(shop, machines[0], product, classic)
+    read_outcome(buyer.check_out())
+    for cookie in buyer.browser.cookies:
+        cookie.value = f"{cookie.value}0"
+    assert "order_id" not in buyer.check_out().json()
+
+
+def test_the_lock_of_a_killed_request_expires(shop: LoopbackShop, machines: list[str], product: int) -> None:
+    buyer = Buyer(shop, machines[0], product, classic=False)
+    (session,) = (value for name, value in buyer.browser.cookies.items() if "_session_" in name)
+    name = f"thems_checkout_{md5(session.partition('%7C')[0].encode(), usedforsecurity=False).hexdigest()}"
+    shop.php(f"add_option('{name}', (time() - 19) . '.1', '', false);")
+    read_outcome(buyer.check_out())
+    assert shop.php(f"echo get_option('{name}');") == ""
+
+
+@BOTH
+def test_emails_are_sent_once_and_after_the_response(
+    shop: LoopbackShop, machines: list[str], product: int, classic: bool
+) -> None:
+    buyer, hold, mails = Buyer(shop, machines[0], product, classic), shop.home / "hold", shop.home / "mails"
+    mails.write_text("")
+    hold.touch()
+    try:
+        assert read_outcome(buyer.check_out()) == read_outcome(buyer.check_out())
+        assert not mails.read_text()
+    finally:
+        hold.unlink()
+    expected = [ADA["email"], "admin@shop.example"]
+    eventually(lambda: sorted(mails.read_text().split()) == expected, "the emails are not sent", within_s=60)
