@@ -12,6 +12,7 @@ from tests.lab.crowd import crowding, list_backends
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.shop import later
 from tests.lab.wordpress_shop import Browser, edit
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1800)]
 
@@ -58,6 +59,8 @@ def test_no_web_server_is_added_while_the_workers_only_wait(installed: DatabaseS
     for cause, words in (("database", "waiting for the database"), ("service", "a service that a plugin calls")):
         with crowding(shop, f"/?wait={cause}") as crowd:
             crowd.grow_to(10, click_s=0.1)
+            # Until then, the workers compile the new release, and do need more CPU.
+            eventually(lambda crowd=crowd: crowd.statuses[200] >= 10, "the shop serves no page", within_s=120)
             run = shop.start("autoscale", "--yes", platform=platform).until_said("No web server is added")
             run.send(signal.SIGTERM)
         assert words in " ".join(run.wait().said.split())
