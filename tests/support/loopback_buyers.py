@@ -54,6 +54,7 @@ class Buyer:
 
     def __init__(self, shop: LoopbackShop, url: str, product: int, classic: bool) -> None:
         self.url, self.product, self.classic = url, product, classic
+        self.address = ADA
         self.browser = requests.Session()
         # Apache may close an idle connection during the wait for other shoppers.
         self.browser.headers.update({"Host": shop.address.removeprefix("http://"), "Connection": "close"})
@@ -74,8 +75,8 @@ class Buyer:
         """Place the order, at another web server if `url` names one."""
         url = url or self.url
         if self.classic:
-            form = {f"billing_{key}": value for key, value in ADA.items()}
+            form = {f"billing_{key}": value for key, value in self.address.items()}
             form |= {"payment_method": payment, "woocommerce-process-checkout-nonce": self.nonce}
             return self.browser.post(f"{url}/?wc-ajax=checkout", data=form, timeout=300)
-        given, headers = {"billing_address": ADA, "payment_method": payment}, {"Nonce": self.nonce}
+        given, headers = {"billing_address": self.address, "payment_method": payment}, {"Nonce": self.nonce}
         return self.browser.post(f"{url}/wp-json/wc/store/v1/checkout", json=given, headers=headers, timeout=300)

@@ -7,6 +7,7 @@ from hashlib import md5
 import pytest
 import requests
 
+from tests.support.balancer_lab import role_defaults
 from tests.support.look_alikes import run_plugin
 from tests.support.loopback_buyers import ADA, OPEN, Buyer, run_galera_shop, run_web_servers
 from tests.support.loopback_shop import LoopbackShop
@@ -14,18 +15,23 @@ from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.woocommerce]
 
-# Two gateways that leave the cart filled: a card is charged at once, a bank's page follows. Each email waits until
-# the file `hold` is gone, and adds its recipient to the file `mails`.
+# Three gateways that leave the cart filled. A card is charged at once. The others lead to a bank's page, with the order
+# pending or on hold. Each email waits until the file `hold` is gone, and adds its recipient to the file `mails`.
 PLUGIN = """
 add_filter('woocommerce_payment_gateways', fn($all) => [...$all, ...array_map(fn($id) =>
     new class ($id) extends WC_Payment_Gateway {
         function __construct($id) { [$this->id, $this->enabled] = [$id, 'yes']; }
         function process_payment($order_id) {
-            $this->id === 'card' && wc_get_order($order_id)->payment_complete();
-            $url = $this->id === 'card' ? $this->get_return_url(wc_get_order($order_id)) : 'https://bank.example/';
+            $order = wc_get_order($order_id);
+            $this->id === 'card' && $order->payment_complete();
+            $this->id === 'transfer' && $order->update_status('on-hold');
+            $url = $this->id === 'card' ? $this->get_return_url($order) : 'https://bank.example/';
             return ['result' => 'success', 'redirect' => $url];
         }
-    }, ['card', 'bank'])]);
+    }, ['card', 'bank', 'transfer'])]);
+add_filter('woocommerce_checkout_registration_required', fn($is) => $is || isset($_COOKIE['register']));
+add_filter('woocommerce_checkout_registration_enabled', fn($is) => $is || isset($_COOKIE['register']));
+add_action('shutdown', fn() => exit, 100);
 add_filter('pre_wp_mail', function ($_, $mail) {
     for (; is_file(ABSPATH . '../hold'); clearstatcache()) usleep(100000);
     return (bool) file_put_contents(ABSPATH . '../mails', "{$mail['to']}\\n", FILE_APPEND);
@@ -63,7 +69,7 @@ def read_outcome(response: requests.Response) -> tuple[int, str]:
 
 
 @BOTH
-@pytest.mark.parametrize("payment", ["cod", "card", "bank"])
+@pytest.mark.parametrize("payment", ["cod", "card", "bank", "transfer"])
 def test_a_cart_sent_twice_at_once_makes_one_order(
     shop: LoopbackShop, machines: list[str], product: int, classic: bool, payment: str
 ) -> None:
@@ -105,11 +111,28 @@ def test_a_forged_session_gets_no_confirmation(
     assert "order_id" not in buyer.check_out().json()
 
 
-def test_the_lock_of_a_killed_request_expires(shop: LoopbackShop, machines: list[str], product: int) -> None:
+@BOTH
+def test_a_repeat_finds_the_order_of_a_new_account(
+    shop: LoopbackShop, machines: list[str], product: int, classic: bool
+) -> None:
+    buyer = Buyer(shop, machines[0], product, classic)
+    buyer.address = {**ADA, "email": f"ada-{classic}@example.com"}
+    buyer.browser.cookies.set("register", "1")
+    as_guest = buyer.browser.cookies.copy()
+    first = read_outcome(buyer.check_out())
+    assert shop.php(f"echo wc_get_order({first[0]})->get_customer_id();") != "0"
+    buyer.browser.cookies = as_guest
+    assert read_outcome(buyer.check_out()) == first
+
+
+def test_a_lock_holds_until_its_request_must_have_ended(shop: LoopbackShop, machines: list[str], product: int) -> None:
+    """A lock that expired sooner let a slow gateway charge twice."""
     buyer = Buyer(shop, machines[0], product, classic=False)
     (session,) = (value for name, value in buyer.browser.cookies.items() if "_session_" in name)
     name = f"thems_checkout_{md5(session.partition('%7C')[0].encode(), usedforsecurity=False).hexdigest()}"
-    shop.php(f"add_option('{name}', (time() - 19) . '.1', '', false);")
+    shop.php(f"update_option('{name}', time(), false);")
+    assert buyer.check_out().status_code == 409
+    shop.php(f"update_option('{name}', time() - {role_defaults('web')['web_page_limit_s'] + 10}, false);")
     read_outcome(buyer.check_out())
     assert shop.php(f"echo get_option('{name}');") == ""
 

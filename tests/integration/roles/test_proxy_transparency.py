@@ -194,6 +194,10 @@ def test_these_pages_are_cached(web: WebLab, proxy: Connect, header: str) -> Non
     assert send(proxy, case, path) == first
 
 
+def test_a_url_that_is_too_long_is_no_server_error(proxy: Connect) -> None:
+    assert send(proxy, Case(), f"/?utm_source={'a' * 9000}").status < 500
+
+
 @pytest.mark.parametrize("size", [4, 50_000])
 def test_a_body_without_a_length_reaches_php(web: WebLab, proxy: Connect, size: int) -> None:
     case = Case(method="POST", body=(b"x" * size,) * 4, request={"Content-Type": "application/json"})
