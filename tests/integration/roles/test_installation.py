@@ -45,6 +45,8 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LoopbackShop]:
     with run_database(shop.home / "database", shop.database_port):
         shop.configure()
         shop.make_release()
+        manifest = shop.release / ".release.json"  # WooCommerce would add its own pages as soon as it is loaded
+        manifest.write_text(json.dumps(json.loads(manifest.read_text()) | {"plugins": []}))
         (shop.release / "wp-content" / "mu-plugins" / "killer.php").write_text(KILLER)
         yield shop
 
