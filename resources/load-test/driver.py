@@ -36,7 +36,7 @@ ARRIVAL_S = 5.0  # new shoppers start within this time
 ORDER = "order"  # the name of the request that places an order
 UNCACHED_PATHS = ("/wp-admin", "/wp-login", "/wp-json", "/wp-cron", "/xmlrpc")  # as in haproxy.cfg
 PRIVATE = re.compile("private|no-cache|no-store", re.IGNORECASE)
-PERSONAL = re.compile(r"accept-language|cookie|country|referer|x-forwarded-for|\*", re.IGNORECASE)
+PERSONAL = re.compile(r"(^|,)\s*(?!(accept-encoding|user-agent|accept|content-type)\s*(,|$))[^\s,]", re.IGNORECASE)
 # See landlock(7) and prctl(2). Version 1 of Landlock has 13 rights.
 CREATE_RULESET, ADD_RULE, RESTRICT_SELF, PR_SET_NO_NEW_PRIVS = 444, 445, 446, 38
 ALL_RIGHTS, WRITE_FILE, READ_FILE, READ_DIR = 0x1FFF, 0x2, 0x4, 0x8

@@ -9,7 +9,7 @@ from thems_jobs.core.shop.directories import validate_writable
 # The responses that HAProxy keeps out of the page cache: `mark_uncacheable` in the load balancer role.
 UNCACHEABLE = {
     "cache-control": "private|no-cache|no-store",
-    "vary": r"accept-language|cookie|country|referer|x-forwarded-for|\*",
+    "vary": r"(^|,)\s*(?!(accept-encoding|user-agent|accept|content-type)\s*(,|$))[^\s,]",
 }
 # What to do about a refused write, by path. The first match counts.
 REMEDIES = {
