@@ -153,9 +153,13 @@ def test_stock_status_follows_the_quantity(shop: LoopbackShop, machines: list[st
 
 def orders(buyer: Buyer) -> bool:
     """Return whether the shop accepted the order. Only a lack of stock is a reason not to."""
-    result = buyer.check_out().json()
-    assert "order_id" in result or "stock" in result.get("code", result.get("messages")), result
-    return "order_id" in result
+    answer = buyer.check_out()
+    if buyer.classic:
+        result = answer.json()
+        assert result["result"] == "success" or "in stock" in result["messages"], result
+        return bool(result["result"] == "success")
+    assert answer.ok or "stock" in answer.json()["code"], answer.text
+    return answer.ok
 
 
 def test_no_item_is_sold_twice(shop: LoopbackShop, machines: list[str]) -> None:

@@ -59,6 +59,7 @@ def test_a_response_is_judged_as_the_load_balancer_does() -> None:
     assert explain_uncached(200, [("Set-Cookie", "language=pl; path=/")]) == "sets the cookie language"
     assert explain_uncached(200, [("Cache-Control", "No-Store")]) == "sends Cache-Control: No-Store"
     assert explain_uncached(302, []) == "returns 302"
+    assert explain_uncached(200, [("Vary", "Accept-Encoding")]) == ""
     assert explain_uncached(200, [("Vary", "Accept-Encoding, accept,content-type")]) == ""
     assert explain_uncached(200, [("Vary", "Accept, Origin")]) == "sends Vary: Accept, Origin"
     assert inspection.UNCACHEABLE["vary"] in resources.find_resource("load-test", "driver.py").read_text()
