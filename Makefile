@@ -70,9 +70,11 @@ test-python313: venv-dev ## the tests of the Python clients again, on Python 3.1
 	3) echo "NOT RUN: the client tests on Python 3.13; install python3.13 or micromamba";; \
 	*) exit 1;; esac
 
-test-payu: venv-dev ## PayU payments in a real shop, against a fake PayU that injects faults
+test-phpunit: packages-dev
 	@if command -v phpunit >/dev/null; then $(SANDBOX) phpunit --do-not-cache-result --bootstrap tests/payu/unit/bootstrap.php tests/payu/unit; \
 	else echo "NOT RUN: phpunit is not installed, and you are not root"; fi
+
+test-payu: venv-dev test-phpunit ## PayU payments in a real shop, against a fake PayU that injects faults
 	$(PYTEST) -q tests/payu
 	@[ -n "$(WOOCOMMERCE)" ] || echo "NOT RUN: the tests that need WooCommerce; run: make test-payu WOOCOMMERCE=FOLDER"
 
@@ -93,7 +95,6 @@ test-lab: venv-dev ## tests on lab VMs (root)
 	@echo "NOT RUN: the nightly tests: faults, recovery, upgrades, exhaustive runs; run: sudo make test-all"
 
 test-all: venv-dev packages-bench ## all tests and benchmarks, in shards; continues if stopped: make test-all WOOCOMMERCE=FOLDER (root, over a day)
-	@$(if $(SHARDS),,$(MAKE) --no-print-directory check docs test-groovy test-payu test-python313 WOOCOMMERCE=)
 	@exec setpriv --pdeathsig TERM .venv/bin/python -m tests.support.run_all $(SHARDS) # it stops if make is killed
 
 # The others in tests/lab/database use MariaDB's own commands.
@@ -156,4 +157,4 @@ clean: ## take the lab down and remove all build output
 	-.venv/bin/thems-jobs lab down --purge
 	rm -rf .venv .cache .reports dist .mypy_cache .ruff_cache .pytest_cache .hypothesis
 
-.PHONY: help demo test check check-php docs generate golden test-fast test-integration test-python313 test-payu test-groovy test-simulation test-lab test-all test-percona test-proxysql test-jenkins test-s3 simulate bench packages packages-dev packages-bench venv venv-dev package pot clean
+.PHONY: help demo test check check-php docs generate golden test-fast test-integration test-python313 test-phpunit test-payu test-groovy test-simulation test-lab test-all test-percona test-proxysql test-jenkins test-s3 simulate bench packages packages-dev packages-bench venv venv-dev package pot clean

@@ -16,20 +16,22 @@ from tests.support.sandbox import CHECKOUT
 from tests.support.shards import LIMIT_S, Shard, list_shards
 
 RESULTS, PAGE = CHECKOUT / "tests" / "results.json", CHECKOUT / "docs" / "reference" / "test-results.md"
-# Skips of tests that another target or shard runs, or that need an optional plugin.
+# Skips of tests that another target or shard runs, or that need a plugin or linter which no distribution has.
 INTENDED_SKIPS = re.compile(
     r"make test-proxysql|does not run (proxysql|mysql)$|QUERY_MONITOR is not set"
     rf"|uses the real WooCommerce|stands in for WooCommerce|{woocommerce.MISSING}"
+    r"|^NOT RUN: (phpcs|PHPStan) on the PayU plugin"
 )
 # By component, the shards behind what the README calls nightly. Each is a regular expression for their names.
 CLAIMS = {
     "Debian 13": "^lab/.*_(upgrade|point_in_time)",
     "`os-upgrade`": "^lab/test_nights",
     "cloud-init": "^lab/test_(real_guest|first_day)",
-    "WordPress": "^lab/database/test_(wordpress|woocommerce)",
+    "WordPress": "^lab/database/test_(wordpress|woocommerce)|^lab/test_scheduled_jobs",
     "SeaweedFS": "^lab/test_store|:seaweedfs",
     "Zabbix": "^lab/.*_(fault_matrix|monitoring|zabbix|logs|alerts)",
     "Percona (never run: these are all tests of roles, and one file of them uses MySQL)": "^integration/roles",
+    "PayU (against the fake)": "^payu/test_",
     "MinIO": "^lab/test_minio",
     "`import`": "^lab/database/test_import|^bench/test_import",
     "Autoscaling": "^lab/database/test_capacity|^bench/test_(autoscaling|load_test)",
@@ -38,7 +40,8 @@ LEGEND = """\
 - Proxmox VE is the lab's imitation. Jenkins, PayU and ProxySQL are fakes. The README says what has never run.
 - **A benchmark can pass and still miss its target.** `tests/bench/README.md` lists those under "Missed targets".
 - A shard is one pytest process; `:1/2` is the first of a file's two. "Too long" means over 20 minutes, not a timeout.
-- Tests that were skipped, or are in a shard without a result, are under "Not run"."""
+- Tests that were skipped, or are in a shard without a result, are under "Not run".
+- Lab tests use Debian's WordPress and a small test shop, except those under "Released WooCommerce"."""
 
 
 @dataclass
@@ -52,13 +55,18 @@ class Result:
     failed: list[str] = field(default_factory=list)
     not_run: dict[str, int] = field(default_factory=dict)
     measured: list[str] = field(default_factory=list)  # the lines that its benchmarks printed
-    retried: list[str] = field(default_factory=list)  # the tests that passed only on a retry
+    retried: list[str] = field(default_factory=list)  # the tests that failed on this commit before they passed
     releases: str | None = None  # those in WOOCOMMERCE; "": it was not set; None: not recorded
 
     @property
     def lacks_precondition(self) -> bool:
         """Whether tests were skipped for lack of root, a program or a download."""
         return not all(map(INTENDED_SKIPS.search, self.not_run))
+
+    def keep_failures(self, last: "Result | None") -> None:
+        """Count what failed in the shard's last run on this commit as retried, so that a rerun hides no flaky test."""
+        if last and last.commit == self.commit:
+            self.retried = list(dict.fromkeys([*last.retried, *last.failed, *self.retried]))
 
     def add_junit(self, report: Path) -> None:
         """Count the tests in pytest's JUnit XML, which repeats a test that is retried or also fails in its teardown."""
@@ -127,7 +135,12 @@ def render_page() -> str:
     not_run = [(f"`{shard.name}`", "all", "no result") for shard in shards if shard.name not in results]
     not_run += [(f"`{name}`", str(count), text) for name, one in results.items() for text, count in one.not_run.items()]
     measured = [(f"`{name}`", line) for name, one in results.items() for line in one.measured]
-    retried = [(f"`{name}`", f"`{test}`") for name, one in results.items() for test in one.retried]
+    retried = [(f"`{name}`", f"`{t}`") for name, one in results.items() for t in one.retried if t not in one.failed]
+    released = [
+        (f"`{shard.name}`", {None: "not recorded", "": "missing"}.get(one.releases, str(one.releases)))
+        for shard in shards
+        if (one := results.get(shard.name)) and shard.uses_woocommerce(CHECKOUT)
+    ]
     counts = ("shards with a result", "passed", "failed", "not run")
     tables: dict[str, tuple[tuple[str, ...], list[tuple[str, ...]]]] = {
         "Areas": (("area", *counts), [_summarize(area, names, results) for area, names in areas.items()]),
@@ -135,6 +148,7 @@ def render_page() -> str:
         "Failed": (("shard", "test"), [(f"`{name}`", f"`{t}`") for name, one in results.items() for t in one.failed]),
         "Passed on a retry": (("shard", "test"), retried),
         "Not run": (("shard", "tests", "reason"), not_run),
+        "Released WooCommerce": (("shard", "versions"), released),
         "Shards": (("shard", "commit", "date", "minutes", "passed"), [_describe(*item) for item in results.items()]),
         "Benchmarks": (("shard", "measured"), measured),
     }
@@ -152,11 +166,10 @@ def _describe_latest(results: Sequence[Result]) -> str:
     if not results:
         return "Nothing has run."
     last, hours = max(results, key=lambda one: one.at), sum(one.seconds for one in results) / 3600
-    releases = f", with {last.releases}" if last.releases else ""
     first = min(results, key=lambda one: one.at)
     return (
         f"The shards took {hours:.0f} hours. The oldest result is from {first.at[:10]}, at commit {first.commit}. "
-        f"The latest ran on {last.at[:10]}, at commit {last.commit}{releases}."
+        f"The latest ran on {last.at[:10]}, at commit {last.commit}."
     )
 
 

@@ -135,7 +135,7 @@ def main(words: list[str]) -> int:
     except json.JSONDecodeError as error:
         print(f"{RESULTS}:{error.lineno} is not JSON. After a merge conflict, keep either side.", file=sys.stderr)
         return 2
-    except (AttributeError, TypeError) as error:
+    except (AttributeError, TypeError, UnicodeDecodeError) as error:
         print(f"{RESULTS} has no results by shard ({error}). Restore it with git checkout.", file=sys.stderr)
         return 2
     due = [shard for shard in shards if is_due(last.get(shard.name), commit)]
@@ -145,8 +145,9 @@ def main(words: list[str]) -> int:
     for number, shard in enumerate(sorted(due, key=lambda one: last[one.name].at if one.name in last else ""), 1):
         print(f"\nShard {number} of {len(due)}: {shard.name}", flush=True)
         with lock_shard(shard):
-            if is_due(read_results().get(shard.name), commit):
-                store_result(shard, run_shard(shard))
+            if is_due(before := read_results().get(shard.name), commit):
+                (result := run_shard(shard)).keep_failures(before)
+                store_result(shard, result)
             else:
                 print("It has passed meanwhile.")
     results = read_results()

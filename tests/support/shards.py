@@ -1,5 +1,6 @@
 """All tests and benchmarks, divided into shards. A shard is one pytest process, and needs no other."""
 
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -26,6 +27,7 @@ S3_TESTS = (
 )  # fmt: skip
 # Some of them exist only for the lab's small shop.
 SMALL_SHOP_TESTS = ("integration/roles/test_loopback_shop.py",)
+ASKS_FOR_WOOCOMMERCE = re.compile(r'^from tests\.support\.woocommerce |^[^"\n]*mark\.woocommerce', re.MULTILINE)
 
 
 @dataclass(frozen=True)
@@ -42,6 +44,13 @@ class Shard:
         path = self.name.partition(":")[0]
         return str(Path(path).parent) if path.endswith(".py") else path.partition("/")[0]
 
+    def uses_woocommerce(self, checkout: Path) -> bool:
+        """Return whether one of its test files asks for the released WooCommerce."""
+        path = checkout / self.arguments[0]
+        files = [path] if path.is_file() else path.rglob("test_*.py")
+        is_unset = ("WOOCOMMERCE", "") in self.environment
+        return not is_unset and any(ASKS_FOR_WOOCOMMERCE.search(file.read_text()) for file in files)
+
 
 def list_shards(tests: Path) -> list[Shard]:
     """Return the shards that cover every test file in the folder `tests`, the quick ones first."""
@@ -51,6 +60,7 @@ def list_shards(tests: Path) -> list[Shard]:
     variants = (
         Shard("integration:seaweedfs", tuple(f"tests/integration/{file}" for file in S3_TESTS), (("WEED", "pinned"),)),
         Shard("integration:small-shop", tuple(f"tests/{file}" for file in SMALL_SHOP_TESTS), (("WOOCOMMERCE", ""),)),
+        Shard("payu:small-shop", ("tests/payu",), (("WOOCOMMERCE", ""),)),
     )
     shards += variants if (tests / "integration").exists() else ()
     return sorted(shards, key=lambda shard: (shard.area == "bench", shard.name.startswith(BY_FILE)))

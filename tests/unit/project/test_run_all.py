@@ -1,6 +1,7 @@
 """`make test-all` on a small project: it continues, and never reports green for what did not run."""
 
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -203,6 +204,18 @@ def test_the_page_names_a_test_that_passed_only_on_a_retry(project: Project) -> 
     assert "test_it" not in project.page
 
 
+def test_a_rerun_does_not_hide_a_failure_on_the_same_commit(project: Project) -> None:
+    project.commit(a="import os\ndef test_flaky(): assert os.getenv('LUCKY')")
+    project.run(1)
+    project.run(1)
+    assert "## Passed on a retry" not in project.page
+    project.run(0, LUCKY="1")
+    assert project.page.partition("## Passed on a retry")[2].count("`test_flaky`") == 1
+    project.commit(a="def test_flaky(): pass")
+    project.run(0)
+    assert "test_flaky" not in project.page
+
+
 def test_the_page_shows_what_a_failed_benchmark_measured(project: Project) -> None:
     project.commit(a="def test_it(record_testsuite_property): record_testsuite_property('measured', '2 s'); assert 0")
     project.run(1)
@@ -223,15 +236,21 @@ def test_a_result_stands_only_for_its_woocommerce(project: Project) -> None:
     assert "Shard 1 of 1" not in project.run(0)
     project.unpack("1.1")
     assert "Shard 1 of 1" in project.run(0)
-    assert "with wordpress 1.1, woocommerce 1.1, storefront 1.1." in project.page
+
+
+def test_the_page_credits_woocommerce_only_to_shards_that_use_it(project: Project) -> None:
+    project.commit(a=PASSES, b=f"import pytest\n@pytest.mark.woocommerce\n{PASSES}")
+    project.run(0)
+    credited = [line for line in project.page.splitlines() if "woocommerce 1.0" in line]
+    assert credited == ["| `lab/test_b.py` | wordpress 1.0, woocommerce 1.0, storefront 1.0 |"]
 
 
 def test_bad_input_is_explained(project: Project) -> None:
     project.commit(a=PASSES)
     (project.folder / "tests/results.json").write_text("{\n<<<<<<< HEAD")
     assert "results.json:2 is not JSON" in project.run(2)
-    for damaged in ("[]", '{"unit": {"commit": "x"}}'):
-        (project.folder / "tests/results.json").write_text(damaged)
+    for damaged in (b"[]", b'{"unit": {"commit": "x"}}', b"\xff"):
+        (project.folder / "tests/results.json").write_bytes(damaged)
         assert "results.json has no results by shard" in project.run(2)
     (project.folder / ".cache/storefront/style.css").unlink()
     mistakes = project.run(2, "tset")
@@ -261,6 +280,14 @@ def test_the_readme_calls_nightly_only_what_has_passed() -> None:
     proven = tuple(f"| {claim.split()[0]}" for claim, names in claims.items() if names and passed.issuperset(names))
     rows = [row for row in (CHECKOUT / "README.md").read_text().splitlines() if row.startswith("| ")]
     assert [row for row in rows if "nightly" in row.lower() and not row.startswith(proven)] == []
+
+
+def test_the_readme_names_only_a_woocommerce_that_has_run_on_vms() -> None:
+    shards = [one.name for one in list_shards(CHECKOUT / "tests") if one.uses_woocommerce(CHECKOUT)]
+    ran = [one.releases for name, one in read_results().items() if name in shards and name.startswith("lab/")]
+    named = re.findall(r"(?:WordPress|WooCommerce) \d[\d.]*\d", (CHECKOUT / "README.md").read_text())
+    assert named
+    assert [release for release in named if f"{release.lower()}," not in str(ran)] == []
 
 
 def test_snapshots_outlast_midnight_but_not_a_day_or_a_change(tmp_path: Path) -> None:
