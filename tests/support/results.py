@@ -41,7 +41,8 @@ LEGEND = """\
 - **A benchmark can pass and still miss its target.** `tests/bench/README.md` lists those under "Missed targets".
 - A shard is one pytest process; `:1/2` is the first of a file's two. "Too long" means over 20 minutes, not a timeout.
 - Tests that were skipped, or are in a shard without a result, are under "Not run".
-- Lab tests use Debian's WordPress and a small test shop, except those under "Released WooCommerce"."""
+- Lab tests use Debian's WordPress and a small test shop, except those under "Released WooCommerce".
+  That table has the passed shards whose test files ask for it. Other PayU and loopback tests use it too."""
 
 
 @dataclass
@@ -62,6 +63,11 @@ class Result:
     def lacks_precondition(self) -> bool:
         """Whether tests were skipped for lack of root, a program or a download."""
         return not all(map(INTENDED_SKIPS.search, self.not_run))
+
+    @property
+    def has_passed(self) -> bool:
+        """Whether it is proof: a test passed, none failed, and none lacked a precondition."""
+        return self.passed > 0 and not self.failed and not self.lacks_precondition
 
     def keep_failures(self, last: "Result | None") -> None:
         """Count what failed in the shard's last run on this commit as retried, so that a rerun hides no flaky test."""
@@ -135,11 +141,11 @@ def render_page() -> str:
     not_run = [(f"`{shard.name}`", "all", "no result") for shard in shards if shard.name not in results]
     not_run += [(f"`{name}`", str(count), text) for name, one in results.items() for text, count in one.not_run.items()]
     measured = [(f"`{name}`", line) for name, one in results.items() for line in one.measured]
-    retried = [(f"`{name}`", f"`{t}`") for name, one in results.items() for t in one.retried if t not in one.failed]
+    retried = [(f"`{name}`", f"`{t}`") for name, one in results.items() if one.has_passed for t in one.retried]
     released = [
         (f"`{shard.name}`", {None: "not recorded", "": "missing"}.get(one.releases, str(one.releases)))
         for shard in shards
-        if (one := results.get(shard.name)) and shard.uses_woocommerce(CHECKOUT)
+        if (one := results.get(shard.name)) and one.has_passed and shard.uses_woocommerce(CHECKOUT)
     ]
     counts = ("shards with a result", "passed", "failed", "not run")
     tables: dict[str, tuple[tuple[str, ...], list[tuple[str, ...]]]] = {

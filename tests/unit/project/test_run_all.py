@@ -239,8 +239,9 @@ def test_a_result_stands_only_for_its_woocommerce(project: Project) -> None:
 
 
 def test_the_page_credits_woocommerce_only_to_shards_that_use_it(project: Project) -> None:
-    project.commit(a=PASSES, b=f"import pytest\n@pytest.mark.woocommerce\n{PASSES}")
-    project.run(0)
+    marked = "import pytest\n@pytest.mark.woocommerce\n"
+    project.commit(a=PASSES, b=f"{marked}{PASSES}", c=f"{marked}def test_it(): pytest.skip('needs root')")
+    project.run(3)
     credited = [line for line in project.page.splitlines() if "woocommerce 1.0" in line]
     assert credited == ["| `lab/test_b.py` | wordpress 1.0, woocommerce 1.0, storefront 1.0 |"]
 
@@ -275,7 +276,7 @@ def test_the_readme_claims_no_more_than_the_page() -> None:
 
 
 def test_the_readme_calls_nightly_only_what_has_passed() -> None:
-    passed = {name for name, one in read_results().items() if not one.failed}
+    passed = {name for name, one in read_results().items() if one.has_passed}
     claims = match_claims(list_shards(CHECKOUT / "tests"))
     proven = tuple(f"| {claim.split()[0]}" for claim, names in claims.items() if names and passed.issuperset(names))
     rows = [row for row in (CHECKOUT / "README.md").read_text().splitlines() if row.startswith("| ")]
@@ -284,7 +285,8 @@ def test_the_readme_calls_nightly_only_what_has_passed() -> None:
 
 def test_the_readme_names_only_a_woocommerce_that_has_run_on_vms() -> None:
     shards = [one.name for one in list_shards(CHECKOUT / "tests") if one.uses_woocommerce(CHECKOUT)]
-    ran = [one.releases for name, one in read_results().items() if name in shards and name.startswith("lab/")]
+    on_vms = [one for name, one in read_results().items() if name in shards and name.startswith("lab/")]
+    ran = [one.releases for one in on_vms if one.has_passed]
     named = re.findall(r"(?:WordPress|WooCommerce) \d[\d.]*\d", (CHECKOUT / "README.md").read_text())
     assert named
     assert [release for release in named if f"{release.lower()}," not in str(ran)] == []
