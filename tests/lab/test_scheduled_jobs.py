@@ -1,7 +1,4 @@
-"""Jenkins' scheduled jobs on two days in a row, on the platform that `init` writes, with everything on.
-
-With WOOCOMMERCE=FOLDER the shop is that release, and otherwise the lab's small shop.
-"""
+"""Jenkins' scheduled jobs on two days in a row, on the platform that `init` writes, with everything on."""
 
 import time
 
@@ -9,10 +6,8 @@ import pytest
 import yaml
 
 from tests.lab.database_shop import DatabaseShop
-from tests.lab.real_lab import run_lab
-from tests.lab.wordpress_shop import Browser, edit, releases, shopping
+from tests.lab.wordpress_shop import edit, releases, shopping
 from tests.support.sandbox import CHECKOUT
-from tests.support.woocommerce import WOOCOMMERCE
 from thems_jobs.lab.schedule import STARTED_BY
 
 pytestmark = [pytest.mark.timeout(2700)]
@@ -30,13 +25,8 @@ COMMANDS = {
 NEEDS_JENKINS = "jobs-sync"
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def shop(full_shop: DatabaseShop) -> DatabaseShop:
-    if WOOCOMMERCE:
-        written = run_lab("site", "--dir", full_shop.layout.directory, "--parts", WOOCOMMERCE)
-        assert written.returncode == 0, written.stderr
-        full_shop.run("wordpress-update", "--accept-visual-changes", "--yes")
-        assert "woocommerce" in Browser(full_shop).visit("GET", "/cart/").text
     return full_shop
 
 

@@ -27,7 +27,7 @@ CLAIMS = {
     "Debian 13": "^lab/.*_(upgrade|point_in_time)",
     "`os-upgrade`": "^lab/test_nights",
     "cloud-init": "^lab/test_(real_guest|first_day)",
-    "WordPress": "^lab/database/test_(wordpress|woocommerce)|^lab/test_scheduled_jobs",
+    "WordPress": "^lab/database/test_(wordpress|woocommerce)",
     "SeaweedFS": "^lab/test_store|:seaweedfs",
     "Zabbix": "^lab/.*_(fault_matrix|monitoring|zabbix|logs|alerts)",
     "Percona (never run: these are all tests of roles, and one file of them uses MySQL)": "^integration/roles",
