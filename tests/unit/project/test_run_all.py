@@ -236,6 +236,7 @@ def test_a_result_stands_only_for_its_woocommerce(project: Project) -> None:
     assert "Shard 1 of 1" not in project.run(0)
     project.unpack("1.1")
     assert "Shard 1 of 1" in project.run(0)
+    assert "wordpress 1.1, woocommerce 1.1, storefront 1.1" in (project.folder / "tests/results.json").read_text()
 
 
 def test_the_page_credits_woocommerce_only_to_shards_that_use_it(project: Project) -> None:
