@@ -13,6 +13,7 @@ import json
 import math
 import os
 import re
+import secrets
 import site
 import socket
 import struct
@@ -21,6 +22,7 @@ import sysconfig
 import time
 import traceback
 from collections import Counter
+from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -33,14 +35,18 @@ from locust.util.load_locustfile import load_locustfile
 
 TIMEOUT_S = 30.0
 ARRIVAL_S = 5.0  # new shoppers start within this time
-ORDER = "order"  # the name of the request that places an order
+ORDER, STATIC = "order", "static file"  # the names of the request that places an order, and of those not counted
 UNCACHED_PATHS = ("/wp-admin", "/wp-login", "/wp-json", "/wp-cron", "/xmlrpc")  # as in haproxy.cfg
+MINI_CART = re.compile(r"GET [^?]*/wp-json/wc/store/v1/cart|POST [^?]*\?wc-ajax=get_refreshed_fragments")
+STATIC_TTL_S = 10  # of static files on the load balancers
 PRIVATE = re.compile("private|no-cache|no-store", re.IGNORECASE)
 PERSONAL = re.compile(r"(^|,)\s*(?!(accept-encoding|user-agent|accept|content-type)\s*(,|$))[^\s,]", re.IGNORECASE)
 # See landlock(7) and prctl(2). Version 1 of Landlock has 13 rights.
 CREATE_RULESET, ADD_RULE, RESTRICT_SELF, PR_SET_NO_NEW_PRIVS = 444, 445, 446, 38
 ALL_RIGHTS, WRITE_FILE, READ_FILE, READ_DIR = 0x1FFF, 0x2, 0x4, 0x8
 SYSTEM = ("/usr/lib", "/usr/share", "/etc/hosts", "/etc/mime.types", "/dev/urandom", "/proc/stat", "/proc/self")
+
+Cache = dict[str, tuple[float, requests.Response]]  # by URL: until when it is kept, and the response
 
 
 def confine(scenario: str, files: list[str]) -> None:
@@ -83,17 +89,16 @@ def allow_only(address: str, port: int) -> None:
         setattr(socket.socket, name, guard(getattr(socket.socket, name)))
 
 
-def redirect_requests(target: dict[str, Any]) -> None:
+def redirect_requests(target: dict[str, Any], cache: Cache) -> None:
     """Send requests for the shop to the target as a load balancer would, through a model of its page cache."""
     shop, send = urlsplit(target["url"]), requests.adapters.HTTPAdapter.send
-    cache: dict[str, tuple[float, requests.Response]] = {}
 
     def send_to_target(adapter: Any, request: requests.PreparedRequest, **options: Any) -> requests.Response:
         url = urlsplit(str(request.url))
         if url.hostname != shop.hostname:
             raise requests.ConnectionError(f"{url.hostname} is not the shop, so it is not requested")
-        is_cacheable = target["cache_ttl_s"] and is_anonymous(request, target["bypass"])
-        until, response = cache.get(url.path, (0.0, None)) if is_cacheable else (0.0, None)
+        is_cacheable, key = target["cache_ttl_s"] and is_anonymous(request, target["bypass"]), request.path_url
+        until, response = cache.get(key, (0.0, None)) if is_cacheable else (0.0, None)
         if response is not None and time.monotonic() < until:
             response = copy.copy(response)
             response.is_cached = True  # type: ignore[attr-defined]
@@ -101,19 +106,32 @@ def redirect_requests(target: dict[str, Any]) -> None:
             sent = request.copy()
             sent.url = url._replace(scheme="http", netloc=f"{target['address']}:{target['port']}").geturl()
             sent.headers.update({"Host": shop.netloc, "X-Forwarded-Proto": shop.scheme, "Connection": "close"})
+            if is_cacheable and is_mini_cart(request):  # WordPress lets only the cache keep it
+                sent.headers.update({"User-Agent": "Desktop, for all", "Cookie": ""})
             response = send(adapter, sent, **options | {"timeout": options.get("timeout") or TIMEOUT_S, "proxies": {}})
-            if is_cacheable and is_public(response):
-                cache[url.path] = (time.monotonic() + target["cache_ttl_s"], copy.copy(response))
+            if is_cacheable and is_public(response) and response.content is not None:
+                cache[key] = (time.monotonic() + target["cache_ttl_s"], copy.copy(response))
         response.url, response.request = str(request.url), request
         return response
 
     requests.adapters.HTTPAdapter.send = send_to_target  # type: ignore[method-assign, assignment]
 
 
+def purge_for_order(cache: Cache, name: str, **_: Any) -> None:
+    """An order purges its product's page. The model does not know which one that is, and any costs about as much."""
+    if name == ORDER and cache:
+        del cache[secrets.choice([*cache])]
+
+
+def is_mini_cart(request: requests.PreparedRequest) -> bool:
+    return "Referer" in request.headers and bool(MINI_CART.fullmatch(f"{request.method} {request.path_url}"))
+
+
 def is_anonymous(request: requests.PreparedRequest, bypass: str) -> bool:
     url, cookies = urlsplit(str(request.url)), str(request.headers.get("Cookie", "")).split("; ")
     is_known = "Authorization" in request.headers or any(re.match(bypass, one, re.IGNORECASE) for one in cookies)
-    return request.method == "GET" and not (url.query or url.path.startswith(UNCACHED_PATHS) or is_known)
+    is_page = request.method == "GET" and not (url.query or url.path.startswith(UNCACHED_PATHS))
+    return (is_page or is_mini_cart(request)) and not is_known
 
 
 def is_public(response: requests.Response) -> bool:
@@ -133,7 +151,8 @@ class Statistics:
         self.times_ms, self.errors = list[float](), Counter[str]()
 
     def add(self, request_type: str, name: str, response_time: float, exception: Any = None, **more: Any) -> None:
-        if exception is None and getattr(more.get("response"), "is_cached", False):
+        # Static files are many and quick, and would hide slow pages. A theme may name one that does not exist.
+        if name == STATIC or (exception is None and getattr(more.get("response"), "is_cached", False)):
             return
         self.times_ms.append(response_time or 0)
         self.write_ms += 0 if request_type == "GET" else response_time or 0
@@ -170,7 +189,7 @@ def start(target: dict[str, Any], statistics: Statistics) -> Environment:
     """Load the scenario. Its `init` listener may call sys.exit with the reason why it cannot run."""
     sys.argv[0] = target["scenario"]
     allow_only(target["address"], target["port"])
-    redirect_requests(target)
+    redirect_requests(target, cache := Cache())
     if target["files"] is not None:
         confine(target["scenario"], target["files"])
     try:
@@ -182,7 +201,9 @@ def start(target: dict[str, Any], statistics: Statistics) -> Environment:
     environment = Environment(user_classes=users, host=target["url"], events=locust.events)
     for user in users:
         user.host = target["url"]
+    environment.static_ttl_s = min(target["cache_ttl_s"], STATIC_TTL_S)  # type: ignore[attr-defined]
     environment.events.request.add_listener(statistics.add)
+    environment.events.request.add_listener(partial(purge_for_order, cache))
     environment.events.user_error.add_listener(statistics.add_crash)
     environment.events.init.fire(environment=environment, runner=environment.create_local_runner(), web_ui=None)
     return environment

@@ -1,14 +1,17 @@
 """The default scenario of `thems-jobs load-test`: shoppers in a WooCommerce shop. Copy it to write your own.
 
 A shopper clicks every 5 to 15 seconds. Of ten visits, five only browse, two search, two fill a cart, and one orders.
+Like a browser, it loads each page's styles and scripts once, and its mini-cart. Uploads never reach a web server.
 The request named "order" counts as an order. Staging accepts cash on delivery, and sends no email.
 """
 
 import html
 import random
+import re
 import sys
 import time
 from typing import Any
+from urllib.parse import urljoin, urlsplit
 
 import requests
 from locust import HttpUser, between, events, task
@@ -24,6 +27,13 @@ POSTCODES = {
     "CA": "K1A 0B1", "IE": "D02 AF30", "BR": "01001-000", "JP": "100-0001", "IN": "110001", "LI": "9490",
     **dict.fromkeys(("AT", "BE", "CH", "DK", "HU", "NO", "SI", "AU"), "1010"),
 }  # fmt: skip
+STATIC = re.compile(
+    r"""<(?:script|img|link(?![^>]*rel=["']?(?:icon|prefetch)))\s[^>]*?(?:src|href)=["']"""
+    r"""([^"']*/wp-(?:includes|content(?!/uploads/))/[^"']+)"""
+)
+STORE_URL = re.compile(r'"restUrl":"([^"]+)"')  # in the state of a block theme's mini-cart
+MINI_CART = {"Content-Type": "application/json", "Cache-Control": "no-cache", "Accept": "*/*"}
+static_until: dict[str, float] = {}  # by URL: how long the load balancers keep a static file
 products: list[dict[str, Any]] = []
 pages = {"cart": "/cart/", "checkout": "/checkout/"}
 
@@ -60,11 +70,31 @@ class Shopper(HttpUser):
 
     def arrive(self, url: str, name: str) -> None:
         self.client.cookies.clear()
-        self.client.get(url, name=name)
+        self.loaded = set[str]()  # the browser's cache
+        self.open(url, name)
 
-    def click(self, url: str, name: str) -> None:
+    def click(self, url: str, name: str, **form: Any) -> str:
         self.wait()
-        self.client.get(url, name=name)
+        return self.open(url, name, **form)
+
+    def open(self, url: str, name: str, **form: Any) -> str:
+        """Load a page, or submit a form to it, with all that the browser then requests. Return the page."""
+        response = self.client.request("POST" if form else "GET", url, name=name, data=form)
+        page, referer = response.text or "", {"Referer": response.url or url}
+        for file in {urljoin(response.url, html.unescape(one)) for one in STATIC.findall(page)} - self.loaded:
+            self.loaded.add(file)
+            # This load generator could not send all the requests that the load balancers answer.
+            if urlsplit(file).netloc == urlsplit(self.host).netloc and static_until.get(file, 0) <= time.monotonic():
+                static_until[file] = time.monotonic() + getattr(self.environment, "static_ttl_s", 0)
+                self.client.get(file, name="static file")
+        if "/stores/woocommerce/cart.js" in page and (api := STORE_URL.search(page)):
+            self.client.get(
+                api[1].replace("\\/", "/") + "wc/store/v1/cart", name="mini-cart", headers=MINI_CART | referer
+            )
+        elif "wc_cart_fragments_params" in page and (form or "fragments" not in self.loaded):
+            self.loaded.add("fragments")
+            self.client.post("/?wc-ajax=get_refreshed_fragments", name="mini-cart", headers=referer)
+        return page
 
     @task(5)
     def browse(self) -> None:
@@ -82,27 +112,29 @@ class Shopper(HttpUser):
         self.click(product["permalink"], "product")
 
     @task(2)
-    def fill_cart(self) -> dict[str, Any] | None:
-        """Return the cart with its nonce, or None if the product could not be added."""
+    def fill_cart(self) -> bool:
+        """Return whether the product could be added. It may have sold out."""
         product = random.choice(products)
         self.arrive(product["permalink"], "product")
-        self.wait()
-        nonce = self.client.get(f"{STORE}/cart", name="cart API").headers.get("Nonce", "")
-        cart = self.post("cart/add-item", "add to cart", nonce, choose_item(product))
-        self.client.get(pages["cart"], name="cart")
-        return cart and cart | {"nonce": nonce}
+        self.click(product["permalink"], "add to cart", **fill_in_form(product))
+        self.open(pages["cart"], "cart")
+        return "woocommerce_items_in_cart" in self.client.cookies
 
     @task(1)
     def order(self) -> None:
-        if not (cart := self.fill_cart()):
+        if not self.fill_cart():
             return
         self.click(pages["checkout"], "checkout")
-        place = cart["billing_address"]
+        cart = self.client.get(f"{STORE}/cart", name="cart API")
+        if not cart.ok:
+            return
+        place, nonce = cart.json()["billing_address"], cart.headers.get("Nonce", "")
         address = place | CUSTOMER | {"postcode": POSTCODES.get(place["country"], "10115")}
         addresses = {"billing_address": address, "shipping_address": address}
-        self.post("cart/update-customer", "address", cart["nonce"], addresses)
+        self.post("cart/update-customer", "address", nonce, addresses)
         self.wait()
-        self.post("checkout", "order", cart["nonce"], addresses | {"payment_method": "cod"})
+        if done := self.post("checkout", "order", nonce, addresses | {"payment_method": "cod"}):
+            self.open(done["payment_result"]["redirect_url"], "confirmation")
 
     def post(self, route: str, name: str, nonce: str, body: dict[str, Any]) -> dict[str, Any] | None:
         """Call the Store API. Return its response, or None after an error. Selling out is no failure."""
@@ -120,14 +152,14 @@ class Shopper(HttpUser):
         return None
 
 
-def choose_item(product: dict[str, Any]) -> dict[str, Any]:
-    """Return a product or one of its variations, as cart/add-item takes it. An attribute may allow any value."""
+def fill_in_form(product: dict[str, Any]) -> dict[str, Any]:
+    """Return the add-to-cart form for a product or one of its variations. An attribute may allow any value."""
+    form = {"add-to-cart": product["id"], "quantity": product["add_to_cart"].get("minimum", 1)}
     if not product["variations"]:
-        return {"id": product["id"], "quantity": product["add_to_cart"].get("minimum", 1)}
-    variation = random.choice(product["variations"])
-    terms = {one["name"]: one["terms"] for one in product["attributes"]}
-    chosen = [
-        {"attribute": one["name"], "value": one["value"] or terms[one["name"]][0]["slug"]}
-        for one in variation["attributes"]
-    ]
-    return {"id": variation["id"], "quantity": 1, "variation": chosen}
+        return form
+    variation, attributes = random.choice(product["variations"]), {one["name"]: one for one in product["attributes"]}
+    for chosen in variation["attributes"]:
+        attribute = attributes[chosen["name"]]
+        key = attribute["taxonomy"] or requests.utils.quote(re.sub(r"[^\w]+", "-", chosen["name"]).strip("-"))  # type: ignore[attr-defined]
+        form[f"attribute_{key.lower()}"] = chosen["value"] or attribute["terms"][0]["slug"]
+    return form | {"variation_id": variation["id"]}

@@ -38,7 +38,7 @@ balancing:
   # TLS with Let's Encrypt, or with your own certificate:
   # https: {acme: {account_key_file: /etc/thems-jobs/acme-key}, extra_domains: [www.shop.example.com]}
   # https: {certificate_file: /etc/thems-jobs/certificate.pem}
-  # page_cache_ttl_s: 10
+  # page_cache_ttl_s: 3600
   # rate_limits: {login: 50}
   # rate_limit_allowlist: [203.0.113.0/24]
   # trusted_proxies: [198.51.100.0/24]

@@ -1,6 +1,5 @@
 # The lab's platform file. `thems-jobs lab up` copies it to the lab's directory, which holds the files named here.
-# `lab page-cache`, `lab https` and `lab store` uncomment the lines that start with #pages, #https, #store and
-# the store's flavour.
+# `lab https` and `lab store` uncomment the lines that start with #https, #store and the store's flavour.
 # For a real cluster, start from example.yaml.
 name: shop
 
@@ -29,7 +28,6 @@ balancing:
   web_tier: web
   # Load tests send thousands of requests from one IP address.
   rate_limit_allowlist: [10.77.0.1]
-  #pages page_cache_ttl_s: 10
   #https https:
   #https   port: 8078
   #https   acme:

@@ -17,5 +17,9 @@ $since = max(0, (int) get_option('thems_maintenance'));
 if ($asked['on'] !== null && $asked['on'] !== (bool) $since) {
     $since = $asked['on'] ? time() : 0;
     update_option('thems_maintenance', $since ?: -time(), true) || exit(1);
+    if (is_file($log = "$release/wp-content/mu-plugins/thems-page-cache/log.php")) {  // for caches that are away now
+        require $log;
+        Thems\PageCache\append(['all']);
+    }
 }
 echo json_encode(['since' => $since]);

@@ -15,7 +15,7 @@ PROGRAMS = {
     "clustercheck": "database.clustercheck.cli", "thems-binlog": "database.binlog.cli",
     "thems-galera": "database.galera.cli", "thems-proxysql": "database.proxysql",
     "thems-answers": "balancer.answers", "thems-balancer": "balancer.backends.cli", "thems-demand": "balancer.demand",
-    "thems-memory": "balancer.purge",
+    "thems-memory": "balancer.purge", "thems-purge": "balancer.purge_log",
     "thems-errors": "web.errors", "thems-local-uploads": "web.local_uploads", "thems-mounts": "web.mounts",
     "thems-php-log": "web.php_log", "thems-release": "web.release.cli", "thems-uploads": "web.uploads.cli",
     "thems-minio": "store.minio", "thems-store": "store.seaweedfs.cli",

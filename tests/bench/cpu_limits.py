@@ -36,6 +36,16 @@ def limit_cpu(limits: Mapping[int, float]) -> Iterator[None]:
 
 
 @contextmanager
+def share_cpu(pids: Collection[int], cores: float) -> Iterator[None]:
+    """Limit these processes and their children to `cores` in total, as if they were one VM."""
+    with _create_group(str(min(pids)), cores, _find_group(min(pids))) as group:
+        for pid in pids:
+            for member in (pid, *read_children_cpu_s(pid)):
+                _move(member, group)
+        yield
+
+
+@contextmanager
 def cap_php(shop: Shop, cores: float, list_vmids: Callable[[], Collection[int]]) -> Iterator[None]:
     """Limit PHP-FPM to `cores` on each lab VM that `list_vmids` returns, so that two cores stand for many servers.
 

@@ -58,11 +58,11 @@ def empty_cluster(folder: Path, storage: str) -> Iterator[Terminal]:
 
 
 def open_with_all_parts(terminal: Terminal, program: str = "thems-jobs") -> None:
-    """Run `init` and `up` with object storage, monitoring, HTTPS and the page cache."""
+    """Run `init` and `up` with object storage, monitoring and HTTPS."""
     options = json.loads(terminal.layout.init_options.read_text())
     terminal.layout.init_options.write_text(json.dumps({**options, "without": []}))
     terminal.init(program)
-    for part in ("https", "zabbix", "page-cache"):
+    for part in ("https", "zabbix"):
         terminal.run(f"thems-jobs lab {part}")
     terminal.run("thems-jobs fetch-binaries")  # an earlier version cannot do that from inside the lab's network
     assert "The shop is open: https://" in terminal.run(f"{program} up --yes")

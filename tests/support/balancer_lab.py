@@ -244,6 +244,13 @@ def write_nginx_config(path: Path, text: str) -> None:
     path.write_text(text.replace("\nhttp {\n", "\nhttp {\n" + folders))
 
 
+def start_purger(folder: Path | str, port: int) -> subprocess.Popen[bytes]:
+    """Start thems-purge for a page cache. It reads the purge log at a local port."""
+    return subprocess.Popen(
+        [sys.executable, find_program("thems-purge"), folder, f"http://127.0.0.1:{port}/thems-purges"]
+    )
+
+
 def start_page_cache(folder: Path, variables: Mapping[str, Any]) -> subprocess.Popen[bytes]:
     """Start a load balancer's nginx, and wait until it responds.
 

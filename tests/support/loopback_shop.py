@@ -18,7 +18,7 @@ from typing import Any
 
 import requests
 
-from tests.support.balancer_lab import ROLES, BalancerLab, start_page_cache
+from tests.support.balancer_lab import ROLES, BalancerLab, role_defaults, start_page_cache, start_purger
 from tests.support.bundled_files import write_bundled_files
 from tests.support.mariadb_install import INSTALL_OPTIONS
 from tests.support.ports import free_port
@@ -44,6 +44,8 @@ class LoopbackShop:
     database_port: int = field(default_factory=free_port)
     more: dict[str, Any] = field(default_factory=dict)  # settings for WordPress
     balancer: BalancerLab = field(init=False)
+    web: WebLab = field(init=False)
+    purger: "subprocess.Popen[bytes]" = field(init=False)
 
     @property
     def address(self) -> str:
@@ -95,7 +97,7 @@ class LoopbackShop:
         self.more |= more
         database = {"address": f"127.0.0.1:{self.database_port}", "name": "shop", "user": "shop", "password": "secret"}
         site = {"address": self.address, "key": "k" * 64, "database": database, "mail_relay": "", **self.more}
-        site.setdefault("page_cache", True)
+        site = {"page_cache": True, "page_cache_ttl_s": 3600} | site
         (self.home / "settings.json").write_text(json.dumps(site))
 
     def make_release(self, theme: str = "") -> None:
@@ -135,7 +137,7 @@ def loopback_shop(home: Path, database: dict[str, str] | None = None, **balancer
         shop.configure(**({"database": database} if database else {}))
         shop.make_release()
         assert "error" not in (told := shop.run("schema") | shop.run("plugins")), told
-        web = WebLab(home, shop.release, web_trusted_proxies=["127.0.0.1"])
+        web = shop.web = WebLab(home, shop.release, web_trusted_proxies=["127.0.0.1"])
         running.callback(web.stop)
         web.start()
         _front(running, shop, web, balancer)
@@ -154,13 +156,18 @@ def _front(running: ExitStack, shop: LoopbackShop, web: WebLab, more: dict[str, 
         "balancer_rate_limits": LIMITS,
         "balancer_trusted_proxies": ["127.0.0.1"], "balancer_server_maxconn": 8, **more,
     }  # fmt: skip
-    balancer = shop.balancer = BalancerLab(folder, **given)
+    limit = more.get("balancer_server_maxconn")
+    options = f"{role_defaults('balancer')['balancer_check']} maxconn {limit}" if limit else None
+    balancer = shop.balancer = BalancerLab(folder, options, **given)
     config = balancer.config.read_text()
     balancer.config.write_text(re.sub(rf":{balancer.port}\b", f":{shop.port}", config))
     process = start_page_cache(folder, given)
     running.callback(process.wait, 10)
     running.callback(process.terminate)
     running.callback(balancer.stop)
+    shop.purger = start_purger(given["balancer_cache_folder"], given["balancer_web_port"])
+    running.callback(shop.purger.wait, 10)
+    running.callback(shop.purger.kill)
     balancer.start()
     balancer.put_up({"shop-web-1": (web.url.removeprefix("http://"), 100)})
     eventually(lambda: shop.ask("/").status_code == 200, "the shop does not respond", within_s=30)

@@ -48,7 +48,7 @@ class WebLab:
         for link in ("current", "next", "trial"):
             (self._shop / link).symlink_to(release)
             (self._shop / f"{link}.sock").symlink_to(self._shop / "run" / "shop.sock")
-        for name in ("connect.php", "healthz.php", "shop-check.php"):
+        for name in ("connect.php", "healthz.php", "purge-log.php", "shop-check.php"):
             (self._shop / "health" / name).write_text(self._moved((ROLES / "web" / "files" / name).read_text()))
         self.variables: dict[str, Any] = {
             **role_defaults("web"), "web_port": f"127.0.0.1:{self.port}", "inventory_hostname": "shop-web-1", **more
@@ -81,7 +81,8 @@ class WebLab:
         pool = (of + pool).replace("shop-${THEMS_PHP}.sock", "shop.sock")
         pool = re.sub(r"(?m)^pm\.process_idle_timeout = .*", KEEP_WORKERS, pool)
         pool = f"env[THEMS_SITE] = {self.home}/settings.json\n".join((pool, ""))
-        pool += pool.replace("[shop]", "[health]").replace("shop.sock", "health.sock")
+        names = ("shop", "health", "purges")
+        pool = "".join(pool.replace("[shop]", f"[{name}]").replace("shop.sock", f"{name}.sock") for name in names)
         for setting in ("user", "group", "listen.owner", "listen.group"):
             pool = re.sub(rf"^{re.escape(setting)} = .*\n", "", pool, flags=re.MULTILINE)
         pool = pool.replace(

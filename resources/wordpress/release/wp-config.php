@@ -14,6 +14,7 @@ require_once __DIR__ . '/wp-content/mu-plugins/thems-site/manifest.php';
     define('WP_SITEURL', $site['address']);
     // Plugins then keep what differs between visitors out of the page, and set their cookies by JavaScript.
     defined('WP_CACHE') || define('WP_CACHE', $site['page_cache'] ?? false);
+    define('THEMS_PAGE_CACHE_TTL_S', $site['page_cache_ttl_s'] ?? 0);
     // All web servers share one key, so a login is valid on each of them. An imported shop keeps its own.
     foreach (['AUTH', 'SECURE_AUTH', 'LOGGED_IN', 'NONCE'] as $use) {
         defined("{$use}_KEY") || define("{$use}_KEY", hash_hmac('sha256', "$use key", $site['key']));

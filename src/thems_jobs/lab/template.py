@@ -24,7 +24,7 @@ BASE_PACKAGES = (
 )  # fmt: skip
 SHOP_PACKAGES = (
     "apache2", "php-fpm", "php-mysql", "php-curl", "php-gd", "php-mbstring", "php-xml", "php-zip", "php-intl",
-    "php-bcmath", "php-gmp", "php-imagick", "php-soap",
+    "php-bcmath", "php-gmp", "php-imagick", "php-soap", "icc-profiles-free",
     "mariadb-server", "galera-4", "mariadb-backup", "haproxy", "nginx", "keepalived",
     "etcd-server", "nftables", "fuse3", "python3-fusepy", "binutils", "tcc", "goaccess", "age",
 )  # fmt: skip

@@ -54,7 +54,7 @@ def read_counters(master: str) -> tuple[str, Counter[str]]:
         if origin == "own":
             counted[f"{server} own"] += int(pages)
     for row in csv.DictReader(statistics.removeprefix("# ").splitlines()):
-        if row["svname"] not in ("FRONTEND", "BACKEND"):
+        if row["pxname"] == "web" and row["svname"] != "BACKEND":
             counted[f"{row['svname']} failed"] = sum(int(row[column] or 0) for column in FAILED)
             counted[f"{row['svname']} refused"] = int(row["hrsp_4xx"] or 0)
     worker = re.search(r"^Pid: (\d+)", info, re.MULTILINE)

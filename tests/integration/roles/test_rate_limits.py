@@ -1,20 +1,22 @@
 """Rate limiting and the waiting room, with a real HAProxy."""
 
 import csv
+import re
 import select
 import socket
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from http.client import HTTPConnection
 from itertools import count
+from urllib.parse import parse_qs
 
 import pytest
 import requests
 from requests.adapters import HTTPAdapter
 
 from tests.support.balancer_lab import ANNAS_COOKIE, ANNAS_KEY, BalancerLab, WebMachine
+from tests.support.storefront import open_browser
 from tests.support.waiting import eventually
 
 LIMITS = {"password": 3, "login": 5, "xmlrpc": 0, "checkout": 5, "cart": 5, "search": 5, "product_query": 7, "page": 12}
@@ -22,6 +24,7 @@ PART = '--x\r\nContent-Disposition: form-data; name="{}"\r\n\r\n1\r\n--x--'
 AT_ONCE = 2  # concurrent requests that the web server accepts
 CROWD = 4 * AT_ONCE  # requests that overload it
 HELD = "/slow?seconds=0"  # it lasts as long as `hold_slow_requests`
+TURN = "/.well-known/thems-turn"
 BROWSER = {"Accept": "text/html,*/*"}
 # Java's HTTP client sends this Accept header by default.
 REPORTS = {"Content-Type": "application/json", "Accept": "text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2"}
@@ -336,7 +339,7 @@ def test_admitted_visitors_overtake_no_queued_page_or_synthetic_check(balancer: 
 @contextmanager
 def occupied(balancer: BalancerLab, web: WebMachine, clients: int) -> Iterator[ThreadPoolExecutor]:
     """Keep this many requests at the web server or in its queue. Yield threads for requests that will wait too."""
-    with ThreadPoolExecutor(2 * clients) as threads, web.hold_slow_requests():
+    with ThreadPoolExecutor(2 * clients + 1) as threads, web.hold_slow_requests():
         for _ in range(clients):
             threads.submit(Visitor(balancer).ask, HELD)
         await_requests(balancer, clients)
@@ -347,37 +350,72 @@ def test_under_overload_shoppers_with_carts_skip_the_waiting_room(balancer: Bala
     with occupied(balancer, web, CROWD) as threads:
         answer = (visitor := Visitor(balancer)).ask("/hats/", **BROWSER)
         assert (answer.status_code, "You are in the queue" in answer.text) == (429, True)
-        assert visitor.ask("/?wc-ajax=add_to_cart", "product_id=7", Referer="http://shop/hats/?x").json() == {
-            "error": True, "product_url": "http://shop/hats/?waited=1"
+        assert visitor.ask("/?wc-ajax=add_to_cart", "product_id=7&quantity=2", Referer="http://shop/hats/?x").json() == {
+            "error": True, "product_url": "http://shop/hats/?add-to-cart=7&quantity=2"
         }  # fmt: skip
         passing = [
             threads.submit(Visitor(balancer).ask, PAID, "{}", **REPORTS),
             threads.submit(Visitor(balancer).ask, "/checkout/", **BROWSER, Cookie="woocommerce_items_in_cart=1"),
             threads.submit(Visitor(balancer).ask, "/?wc-api=paid", "order=7"),
+            # Forms that the waiting room's page cannot keep, or must not submit again.
+            threads.submit(
+                Visitor(balancer).ask, "/wp-comments-post.php", "comment=Fine", **BROWSER, Origin=visitor.url
+            ),
+            threads.submit(Visitor(balancer).ask, "/hat/", "add-to-cart=7", **BROWSER, Origin="https://other.example"),
+            threads.submit(
+                Visitor(balancer).ask, "/hat/", "add-to-cart=7&x=" + "x" * 7000, **BROWSER, Origin=visitor.url
+            ),
         ]
         await_requests(balancer, CROWD + len(passing))
     assert [one.result().status_code for one in passing] == [200] * len(passing)
 
 
-@pytest.mark.load_sensitive(reason="HAProxy admits a new visitor each second, so two requests must follow within one")
-def test_after_an_overload_visitors_are_admitted_one_by_one(balancer: BalancerLab, web: WebMachine) -> None:
+@pytest.mark.load_sensitive(reason="HAProxy calls a ticket every 1.5 s, so all visitors must poll within that time")
+def test_after_an_overload_visitors_are_admitted_in_order_of_arrival(balancer: BalancerLab, web: WebMachine) -> None:
     def comes_in(visitor: Visitor) -> bool:
         return visitor.ask("/hats/", **BROWSER).status_code == 200
 
-    early, late, *others = (Visitor(balancer) for _ in range(5))
+    line, admitted = [Visitor(balancer) for _ in range(6)], list[Visitor]()
     with occupied(balancer, web, CROWD):
-        assert not comes_in(early)
-    before = balancer.show()["turned_away"]["rush"]
-    early.cookies.set("shop_turn", str(int(time.time()) - 600), domain="127.0.0.1", path="/")
+        assert not comes_in(Visitor(balancer))
+        before = balancer.show()["turned_away"]["rush"]
+        assert not any(map(comes_in, line))
+        places = [visitor.ask(f"{TURN}?count={n % 2}").json()["place"] for n, visitor in enumerate(line)]
+        assert places == [*range(places[0], places[0] + len(line))]
+        assert balancer.show()["turned_away"]["rush"] == before + 6 + 3, "a visitor counts once in ten seconds"
+
+    def are_all_in() -> bool:  # the last to arrive polls first
+        admitted.extend(one for one in line[::-1] if one not in admitted and one.ask(TURN).status_code == 204)
+        return len(admitted) == len(line)
+
     with occupied(balancer, web, AT_ONCE // 2):
-        assert comes_in(early) or comes_in(early)
-        assert not comes_in(late)
-        assert comes_in(early), "an admitted client must stay admitted"
-        eventually(lambda: comes_in(late), "no other client is admitted", within_s=30)
-        came = [comes_in(other) for other in others]
-        assert not all(came)
-    assert balancer.show()["turned_away"]["rush"] >= before + 2
+        assert not comes_in(Visitor(balancer)), "a newcomer has jumped the queue"
+        eventually(are_all_in, "some are never admitted", within_s=40)
+        assert admitted == line
+        assert all(map(comes_in, line)), "an admitted client must stay admitted"
     assert all(comes_in(Visitor(balancer)) for _ in range(3)), "a client waits although all workers are free"
+
+
+@pytest.mark.parametrize("encoding", ["multipart/form-data", "application/x-www-form-urlencoded"])
+def test_the_waiting_room_submits_a_browser_s_form_on_admission(
+    balancer: BalancerLab, web: WebMachine, encoding: str
+) -> None:
+    form = f"""<form method=post action=/hat/ accept-charset=utf-8 enctype={encoding}><input name=submit value='Żółć "%s"'>
+        <input type=file name=logo><button name=add-to-cart value=7>Add</button></form>"""
+    with open_browser() as page:
+        page.goto(f"http://127.0.0.1:{balancer.port}/hat/")
+        page.set_default_timeout(30_000)
+        page.context.clear_cookies()
+        page.set_content(form)
+        with occupied(balancer, web, CROWD):
+            page.get_by_role("button", name="Add").click()
+            page.get_by_text("Your item will be added to your cart then.").wait_for()
+            page.get_by_text(re.compile("You are (next|number)")).wait_for()
+            admitted = page.expect_response(lambda one: one.request.method == "POST" and one.status == 200)
+        with admitted as sent:
+            pass
+        fields = parse_qs(sent.value.request.post_data or "")
+    assert {name: fields[name] for name in ("submit", "add-to-cart")} == {"submit": ['Żółć "%s"'], "add-to-cart": ["7"]}
 
 
 def test_slow_readers_do_not_block_other_clients(balancer: BalancerLab, web: WebMachine) -> None:

@@ -64,4 +64,4 @@ def test_the_reference_has_one_row_for_every_key() -> None:
     assert {"smoke_test_pages", "core.version", "lead"} <= {*keys[len(platform) :]}
     assert "| `balancing.vip` | string | *required* | Public virtual IP" in reference
     assert "| `timeouts.api_s` | number | `30` | Seconds" in reference
-    assert "| `balancing.page_cache_ttl_s` | integer | `0` |" in reference
+    assert "| `balancing.page_cache_ttl_s` | integer | `14400` |" in reference

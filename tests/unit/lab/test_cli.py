@@ -95,15 +95,14 @@ def test_an_enabled_feature_is_saved_in_the_platform_file(tmp_path: Path, http: 
     )
     assert LabLayout(tmp_path).shop == f"http://shop.localhost:{http}"
     plain = read_platform(path, {})
-    assert (plain.balancing.page_cache_ttl_s, plain.balancing.https, plain.store) == (0, None, None)
+    assert (plain.balancing.page_cache_ttl_s, plain.balancing.https, plain.store) == (14400, None, None)
     (tmp_path / "authority").mkdir()
     for name in ("authority/account.key", "authority/ca.pem", "store-key", "store-ca.pem", "store-ca.key"):
         (tmp_path / name).write_text("secret")
-    for what in ("pages", "https", "store", "seaweedfs"):
+    for what in ("https", "store", "seaweedfs"):
         assert suggestions.enable_feature(path, what)
         assert not suggestions.enable_feature(path, what)
     platform = read_platform(path, {})
-    assert platform.balancing.page_cache_ttl_s == 10
     assert platform.shop
     assert platform.shop.url == LabLayout(tmp_path).shop == f"https://shop.localhost:{https}"
     assert platform.shop.uploads

@@ -128,6 +128,7 @@ function place_order(array $cart, string $name, string $email, string $token): i
         $wpdb->query('ROLLBACK');
         return ($before = $same()) ? (int) $before : 'busy';
     }
+    $wpdb->get_var("SELECT 1 FROM $products WHERE stock = 0") && do_action('thems_purge_page_cache');
     return $id;
 }
 
@@ -140,6 +141,7 @@ function take_back(int $order): void
     if ($wpdb->delete($orders, ['id' => $order])) {  // restock only once, even if called repeatedly
         $wpdb->query($wpdb->prepare("UPDATE $products JOIN $lines USING (slug) SET stock = stock + number WHERE order_id = %d", $order));
         $wpdb->delete($lines, ['order_id' => $order]);
+        do_action('thems_purge_page_cache');
     }
     $wpdb->query('COMMIT');
 }

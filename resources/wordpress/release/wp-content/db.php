@@ -161,6 +161,11 @@ final class Splitter extends \wpdb
         $this->ready && $this->use_writer();
     }
 
+    public function is_in_transaction(): bool
+    {
+        return $this->in_transaction || $this->has_state;  // SET autocommit and LOCK TABLES count too
+    }
+
     private function can_reconnect(): bool
     {
         return !$this->in_transaction && !$this->has_state;

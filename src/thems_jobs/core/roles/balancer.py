@@ -15,7 +15,7 @@ from thems_jobs.core.schema.platform import ConfigError, Platform, Tier, is_addr
 HOST = re.compile(r"^\w+://|[:/].*")  # the parts of a URL around its host name
 NO_CERTIFICATE = "No load balancer has a TLS certificate, so HTTPS does not work. Issue one: thems-jobs certificate"
 PEERS_PORT = 8085  # balancer_for_peers_port of the Ansible role
-MAX_PAGE_CACHE_TTL_S = 600  # cached pages may show prices and stock this old
+MAX_PAGE_CACHE_TTL_S = 21600  # an edge may serve a page at twice this age, and its nonces last 12 hours
 MIN_PAGE_VIEWS = 30  # in ten minutes; fewer may all be monitors or visits to an empty cart
 MIN_CACHEABLE_SHARE = 0.25
 # Requests per client IP in ten minutes for expensive endpoints and brute-force targets; see `balancing.rate_limits`.

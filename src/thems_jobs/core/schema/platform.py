@@ -247,8 +247,8 @@ class Balancing:
     """TCP port for HTTP."""
     https: Https | None = None
     """TLS termination, with a redirect from HTTP. Omit it if a proxy or CDN in front terminates TLS."""
-    page_cache_ttl_s: int = 0
-    """Seconds for which the full-page cache serves a page to anonymous visitors, up to 600; 0 disables the cache.
+    page_cache_ttl_s: int = 14400
+    """Seconds for which the full-page cache keeps a page that does not change, up to 21600; 0 disables the cache.
     Stale pages are served while the web servers or the database are down."""
     rate_limits: dict[str, int] = field(default_factory=dict)
     """Requests per client IP in ten minutes, by kind; 0 blocks that kind. Omitted kinds keep their defaults. A client

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 VARIANT_SUFFIX = r"(-e\d{9,})?(-scaled|-rotated|-\d+x\d+)?"
 FORMAT = r"\.(webp|avif|jpe?g|png)"
 SIZE = re.compile(r"(.+?)(-scaled|-rotated|-\d+x\d+|-e\d{9,})(\.\w+)", re.DOTALL)
+CONVERTED = re.compile(r"(?:(?<=\.jpg)|(?<=\.jpeg)|(?<=\.png)|(?<=\.avif))\.webp$", re.IGNORECASE)  # thems-images.php
 UNKNOWN = 0  # in place of an HTTP status: no response
 
 
@@ -35,8 +36,9 @@ class PurgeTarget:
     @property
     def original(self) -> str:
         """The original's object name if this one is named like a resized image, otherwise ""."""
-        match = SIZE.fullmatch(self.name)
-        return f"{match[1]}{match[3]}" if match else ""
+        source = CONVERTED.sub("", self.name)
+        match = SIZE.fullmatch(source)
+        return f"{match[1]}{match[3]}" if match else source if source != self.name else ""
 
 
 @dataclass(frozen=True)

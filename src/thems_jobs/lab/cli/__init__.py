@@ -189,15 +189,6 @@ def site(
     print(f"{layout.site}/site.yaml {message}.")
 
 
-@app.command("page-cache")
-def enable_page_cache(directory: DirOption = DEFAULT_DIRECTORY) -> None:
-    """Enable the full-page cache at the next provision.
-
-    Example: thems-jobs lab page-cache && thems-jobs provision
-    """
-    _enable_feature("pages", require_running_lab(directory))
-
-
 @app.command()
 def store(
     flavour: Annotated[Flavour, typer.Option(help="The S3 server.")] = Flavour.SEAWEEDFS,

@@ -20,7 +20,6 @@ SUGGESTIONS = {
     "thems-jobs backup --yes && thems-jobs restore-test --yes": "back up the database and verify the backup",
     "thems-jobs lab updates && thems-jobs os-upgrade balancer --yes": "roll out an update, starting with a canary",
     "thems-jobs node-check pve2": "check that this Proxmox node can be rebooted",
-    "thems-jobs lab page-cache && thems-jobs provision --yes": "enable the full-page cache",
     "thems-jobs lab store && thems-jobs template build store --yes && thems-jobs provision --yes": (
         "store uploads on three object storage nodes"
     ),
@@ -69,7 +68,7 @@ def format_suggestions(layout: LabLayout) -> list[str]:
 
 
 def enable_feature(platform: Path, what: str) -> bool:
-    """Uncomment the platform file's lines marked `#pages` or `#https`. Return False if already enabled."""
+    """Uncomment the platform file's lines marked `#https`, or with another `what`. Return False if already enabled."""
     text = platform.read_text()
     changed = re.sub(rf"^( *)#{what} ", r"\1", text, flags=re.MULTILINE)
     if what == "https" and (port := re.search(r"^    port: (\d+)$", changed, re.MULTILINE)):
@@ -82,8 +81,6 @@ def enable_in_preset(layout: LabLayout, what: str) -> bool:
     """Do what `enable_feature` does, for the platform file of `thems-jobs init`."""
     enable_feature(layout.example_platform, what)
     example = yaml.safe_load(layout.example_platform.read_text())
-    if what == "pages":
-        return change_platform(layout, {"balancing.page_cache_ttl_s": example["balancing"]["page_cache_ttl_s"]})
     https = example["balancing"]["https"]
     if (layout.secrets / "acme-key").exists():  # `init` has made one
         del https["acme"]["account_key_file"]

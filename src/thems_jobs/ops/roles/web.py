@@ -111,7 +111,8 @@ def _site(platform: Platform) -> dict[str, Any]:
     } | ({"readers": READERS_ENDPOINT} if settings.read_write_splitting else {})
     site = {"address": shop.url, "database": database, "mail_relay": shop.smtp_relay}
     login = {"mail_login": {"user": shop.smtp_login.user}} if shop.smtp_login else {}
-    page_cache = {"page_cache": True} if platform.balancing.page_cache_ttl_s else {}
+    ttl_s = platform.balancing.page_cache_ttl_s
+    page_cache = {"page_cache": True, "page_cache_ttl_s": ttl_s} if ttl_s else {}
     return site | login | page_cache | _uploads(platform, shop)
 
 

@@ -14,6 +14,7 @@ from thems_vm.common.process import execute
 
 LOCK_TIMEOUT_S = 15
 RANKS = 16  # positions in the failover order in mode tcp
+STATIC_MAXCONN = 32  # for each of two load balancers; Debian's Apache has 150 threads, and PHP's requests need some
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 ADDRESS = re.compile(r"(?:\d{1,3}\.){3}\d{1,3}:\d{1,5}")
@@ -35,6 +36,7 @@ class Settings(NamedTuple):
     addresses: tuple[str, ...] = ()  # VIPs that this VM may hold
     mode: str = "http"  # balance across all servers; tcp: one writer at a time
     grace_s: float = 1.0  # mode tcp: how long sessions may stay on a server that is not the writer
+    static_backend: str = ""  # a second backend with the same servers and a queue of its own
 
 
 class Server(NamedTuple):
@@ -45,6 +47,13 @@ class Server(NamedTuple):
 
 
 Servers = dict[str, Server]  # in order
+
+
+def list_backends(settings: Settings) -> list[Settings]:
+    """Return the settings of each backend. The main one is last, so its drift shows any interrupted `apply`."""
+    options = f"{re.sub(r'maxconn [0-9]+', '', settings.server_options).strip()} maxconn {STATIC_MAXCONN}"
+    static = settings._replace(backend=settings.static_backend, server_options=options)
+    return [static, settings] if settings.static_backend else [settings]
 
 
 def read_list(settings: Settings) -> tuple[Servers, int, str]:
@@ -65,13 +74,14 @@ def render_list(settings: Settings, servers: Servers, serial: int) -> str:
     if settings.mode == "tcp":
         # HAProxy skips a use-server rule whose server is down, so the first server that is up gets the session.
         lines += ["global", *(f"    set-var {variable} str({name})" for variable, name in assign_ranks(servers))]
-    lines.append(f"backend {settings.backend}")
-    if settings.mode == "tcp":
-        lines += [f"    use-server %[var({variable})] if TRUE" for variable, _ in assign_ranks(servers)]
-    lines += [
-        f"    server {name} {server.address} weight {server.weight} {settings.server_options}".rstrip()
-        for name, server in servers.items()
-    ]
+    for one in list_backends(settings):
+        lines.append(f"backend {one.backend}")
+        if settings.mode == "tcp":
+            lines += [f"    use-server %[var({variable})] if TRUE" for variable, _ in assign_ranks(servers)]
+        lines += [
+            f"    server {name} {server.address} weight {server.weight} {one.server_options}".rstrip()
+            for name, server in servers.items()
+        ]
     return "\n".join(lines) + "\n"
 
 

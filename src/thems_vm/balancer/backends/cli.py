@@ -35,6 +35,7 @@ from thems_vm.balancer.backends.reconcile import find_strays, reconcile, shut_se
 from thems_vm.balancer.backends.status import show
 from thems_vm.balancer.results import BalancerStatus
 from thems_vm.common.errors import INVALID, CommandFailed, Failure, PreconditionFailed
+from thems_vm.common.files import move_durably
 from thems_vm.common.output import format_json
 
 SETTINGS = Path("/etc/haproxy/thems/settings.json")
@@ -59,9 +60,14 @@ def apply(settings: Settings, expected: str, text: str) -> BalancerStatus:
 
 
 def create(settings: Settings) -> None:
-    """Write an empty list for HAProxy's first start; in mode tcp, with the same rules as every later list."""
-    with Path(settings.servers).open("x") as file:
-        file.write(render_list(settings, {}, 0))
+    """Write an empty list for HAProxy's first start, or add the static backend to an earlier version's list."""
+    path = Path(settings.servers)
+    with lock_list(settings, shared=False):
+        if not path.exists() or f"backend {settings.static_backend}" not in path.read_text():
+            servers, serial, _ = read_list(settings)
+            (candidate := path.with_name(path.name + ".new")).write_text(render_list(settings, servers, serial))
+            move_durably(candidate, path)
+            print(f"wrote {path}")
 
 
 def watch(settings: Settings) -> NoReturn:
@@ -110,7 +116,7 @@ def parse_arguments() -> tuple[str, Path, str]:
     parser.add_argument("--settings", type=Path, default=SETTINGS)
     commands = parser.add_subparsers(dest="command", required=True)
     commands.add_parser("show", help="print this load balancer's state as JSON")
-    commands.add_parser("create", help="write an empty backend list for HAProxy's first start")
+    commands.add_parser("create", help="write an empty backend list, or upgrade the format of the present one")
     commands.add_parser("watch", help="mode tcp daemon: close sessions on servers that are not the writer")
     applying = commands.add_parser("apply", help="apply the JSON backend list on stdin")
     applying.add_argument("--expect", required=True, metavar="GENERATION", help="the generation that `show` printed")

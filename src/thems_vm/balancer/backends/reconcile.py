@@ -5,7 +5,7 @@ import time
 from collections.abc import Set
 from contextlib import suppress
 
-from thems_vm.balancer.backends.backend_list import Server, Servers, Settings, assign_ranks
+from thems_vm.balancer.backends.backend_list import Server, Servers, Settings, assign_ranks, list_backends
 from thems_vm.balancer.backends.runtime import (
     ROUNDS,
     LiveServer,
@@ -39,7 +39,13 @@ def reconcile(settings: Settings, wanted: Servers) -> None:
     for _ in range(ROUNDS):
         try:
             current = (find_workers(settings) or [0])[0]
-            sync_worker(settings, current, wanted)
+            for backend in list_backends(settings):
+                # A worker that runs an earlier configuration has only the main backend.
+                if (
+                    backend is settings
+                    or backend.backend in query_master(settings, f"@!{current} show backend").split()
+                ):
+                    sync_worker(backend, current, wanted)
             if find_workers(settings)[:1] == [current]:
                 return
         except (Failure, OSError) as error:  # the worker may have exited, which gives an arbitrary response or none

@@ -28,6 +28,10 @@ def test_naming_a_size_purges_only_that_size_and_reports_the_original() -> None:
     assert not size.includes("2026/12/room.jpg")
     assert size.includes("2026/12/room-20x30-300x200.jpg")
     assert PurgeTarget("", "uploads", "2026/12/hat.jpg").original == ""
+    for name in ("hat.jpg.webp", "hat-300x200.jpg.webp", "hat-scaled.jpg.webp"):
+        assert PurgeTarget("", "uploads", name).original == "hat.jpg"
+        assert PurgeTarget("", "uploads", "hat.jpg").includes(name)
+    assert PurgeTarget("", "uploads", "hat.webp").original == ""
 
 
 def test_a_url_is_purged_when_no_client_can_fetch_it() -> None:

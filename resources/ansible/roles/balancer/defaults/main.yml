@@ -27,8 +27,8 @@ balancer_acme_thumbprint: ""
 balancer_cache_host: ""
 # Additional domains, such as those for other countries.
 balancer_cache_names: []
-# Page TTL in seconds, and cache size on disk.
-balancer_cache_ttl_s: 10
+# The longest page TTL in seconds, and the size on disk of the page cache, and again of the cache of static files.
+balancer_cache_ttl_s: 14400
 balancer_cache_mib: 256
 balancer_cache_folder: /var/cache/nginx/pages
 balancer_cache_run: /run/nginx
@@ -86,6 +86,12 @@ balancer_cache_key_maps: |
       "~*^/ (?<first>[a-z]+)[^,]*(,\s*\k<first>\b[^,]*)*,\s*(?<second>[a-z]+)" "$first,$second";
       "~*^/ (?<only>[a-z]+)" "$only";
   }
+
+  # Cache fills for visitors go before those for scanners and scripts.
+  map "$http_x_for_all $http_accept" $for_whom {
+      default yes;
+      "~^visitor|text/html" visitor;
+  }
 # All possible load balancer IPs, and the ports between HAProxy and nginx. Only balancer_for_peers_port is not local.
 balancer_peers: []
 balancer_cache_port: 8081
@@ -142,6 +148,7 @@ balancer_forwarding_headers:
   - ^x.(original|rewrite).ur[li]$
   - ^proxy$
   - ^x.download
+  - ^x.purge.log$
 # These name a client's IP address, location, scheme or host. Only trusted proxies may send them.
 balancer_client_headers:
   - (^|[\W_])((client|real|remote|user|ak)?ip(v[46])?|addr|forwarded)([\W_]|$)

@@ -54,7 +54,7 @@
     src: "{{ item }}"
     dest: "{{ balancer_texts }}/"
     mode: "0644"
-  loop: [waiting-room.html, 429.html, 429.json, 429.xml]
+  loop: [queue.html, 429.html, 429.json, 429.xml]
   notify: Reload HAProxy
 
 - name: Install the CAs of object storage

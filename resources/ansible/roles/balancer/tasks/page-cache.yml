@@ -29,3 +29,10 @@
           ExecStop=
           KillSignal=SIGQUIT
           TimeoutStopSec=45
+
+- name: Purge pages when WordPress changes them
+  ansible.builtin.include_role:
+    name: page_purge
+  vars:
+    page_purge_folder: "{{ balancer_cache_folder }}"
+    page_purge_url: http://127.0.0.1:{{ balancer_web_port }}/thems-purges

@@ -32,9 +32,8 @@ edge_disk_gib: 20
 
 # The Host headers whose pages are cached. []: the origin has no page cache, so the edge has none.
 edge_pages_hosts: []
-# Page TTL, and the time after which an unrequested page is evicted, in seconds.
-edge_pages_s: 10
-edge_oldest_page_s: 600
+# The longest page TTL, in seconds.
+edge_pages_s: 14400
 # Whether to report page views to the origin, for the access log.
 edge_reports_views: false
 # TTL of media and static files.

@@ -91,6 +91,13 @@
       - unit: thems-home.service
         probe: "cpu:"
 
+- name: Purge pages when WordPress changes them
+  ansible.builtin.include_role:
+    name: page_purge
+  vars:
+    page_purge_folder: "{{ edge_cache }}/pages"
+    page_purge_url: http://127.0.0.1:{{ edge_status_port }}/thems-purges
+
 - name: Set up GeoDNS
   ansible.builtin.include_tasks: dns.yml
   when: edge_servers | length > 0

@@ -3,6 +3,8 @@
 haproxy_mode: http
 haproxy_frontend: shop
 haproxy_backend: web
+# HTTP mode: the same servers again, for requests that must not queue for PHP.
+haproxy_static_backend: static
 haproxy_server_options: check
 # The VIPs that this VM may hold.
 haproxy_addresses: []

@@ -24,10 +24,10 @@
     dest: /etc/haproxy/thems/settings.json
     mode: "0644"
 
-- name: Create an empty backend list if there is none
+- name: Create an empty backend list if there is none, or upgrade its format
   ansible.builtin.command: thems-balancer create
-  args:
-    creates: /etc/haproxy/thems/servers.cfg
+  register: haproxy_list
+  changed_when: haproxy_list.stdout | length > 0
 
 - name: Keep HAProxy running, with the backend list and graceful shutdown
   ansible.builtin.include_role:

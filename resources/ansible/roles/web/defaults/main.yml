@@ -37,5 +37,5 @@ web_uploads_key: >-
   {{ lookup('file', web_secrets.uploads_key_file) if web_secrets.uploads_key_file is defined
   else ('s3 ' ~ web_site.uploads.user ~ ' ' ~ lookup('file', web_secrets.store_key_file)) | hash('sha256') }}
 web_mail_password: "{{ lookup('file', web_secrets.mail_password_file) }}"
-# WP-CLI needs mariadb-client. The last two build installed-only.c.
-web_packages: [apache2, fuse3, mariadb-client, nftables, php-fpm, python3-fusepy, binutils, tcc]
+# WP-CLI needs mariadb-client. Images are converted with the sRGB profile. The last two build installed-only.c.
+web_packages: [apache2, fuse3, icc-profiles-free, mariadb-client, nftables, php-fpm, python3-fusepy, binutils, tcc]

@@ -137,6 +137,8 @@
       dest: /srv/shop/health/healthz.php
     - src: shop-check.php
       dest: /srv/shop/health/shop-check.php
+    - src: purge-log.php
+      dest: /srv/shop/health/purge-log.php
     - src: memory.php
       dest: /srv/shop/health/memory.php
   loop_control:

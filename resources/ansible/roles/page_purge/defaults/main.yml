@@ -1,0 +1,3 @@
+# nginx's page cache, and the local URL of the purge log.
+page_purge_folder: ""
+page_purge_url: ""
