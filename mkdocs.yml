@@ -43,6 +43,7 @@ nav:
       - how-to/payu.md
       - how-to/tls.md
       - how-to/page-cache.md
+      - how-to/images.md
       - how-to/downloads.md
       - how-to/rate-limiting.md
       - how-to/edge-caches.md

@@ -23,7 +23,7 @@ conflicts:
     instead: Change the site manifest, and run `thems-jobs wordpress-update`.
   rewrite rules:
     reason: It serves its files through rewrite rules in .htaccess, which Apache ignores here.
-    instead: Upload images as WebP or AVIF, or use a plugin that converts them in the media library.
+    instead: The platform makes all image sizes as WebP. To convert existing media, run `thems-jobs wp media regenerate --yes --skip-delete`.
   translation editor:
     reason: It saves translation files on a web server, where the release is read-only.
     instead: Translate elsewhere, and put the files into the directory that `translations` names in the site manifest.

@@ -1,6 +1,6 @@
 """Run a shop with 1,000 products with photos until stdin ends. See test_storefront.py.
 
-Usage: python storefront_shop.py FOLDER KIND. The shop is that of the checkout on PYTHONPATH, which may be an earlier one.
+Usage: python storefront_shop.py FOLDER KIND. The shop is that of the checkout on PYTHONPATH, possibly an earlier one.
 It prints one line of JSON: its `address`, the `port` to connect to, the web server's `pids`, and the `id_offset`.
 """
 
@@ -20,14 +20,15 @@ KINDS: dict[str, dict[str, Any]] = {
 }  # fmt: skip
 PHOTOS = """
 update_option('woocommerce_default_country', 'DE:DE-BE');
-$photos = array_filter(glob(WC_ABSPATH . 'assets/images/pattern-placeholders/*.jpg'), fn($file) => filesize($file) > 100000);
 $ids = [];
-foreach ($photos as $photo) {
+$photos = glob(WC_ABSPATH . 'assets/images/pattern-placeholders/*.jpg');
+foreach (array_filter($photos, fn($file) => filesize($file) > 100000) as $photo) {
     copy($photo, $file = ABSPATH . '../photo.jpg');
     $ids[] = media_handle_sideload(['name' => basename($photo), 'tmp_name' => $file], 0);
 }
 $wpdb->query("INSERT INTO $wpdb->postmeta (post_id, meta_key, meta_value) SELECT ID, '_thumbnail_id', "
-    . 'ELT(1 + ID DIV 1000 % ' . count($ids) . ', ' . implode(', ', $ids) . ") FROM $wpdb->posts WHERE post_type = 'product'");
+    . 'ELT(1 + ID DIV 1000 % ' . count($ids) . ', ' . implode(', ', $ids) . ') '
+    . "FROM $wpdb->posts WHERE post_type = 'product'");
 $wpdb->query("UPDATE $wpdb->postmeta SET meta_value = 'yes' WHERE meta_key = '_virtual'");
 """
 # The usual single server. Its cache keeps pages for an hour, and nothing purges it.
@@ -46,7 +47,8 @@ http {{
         location = /favicon.ico {{ return 204; }}
         location / {{ try_files $uri /index.php$is_args$args; }}
         location ~ \\.php$ {{
-            include /etc/nginx/fastcgi.conf; fastcgi_param HTTP_HOST $http_host; fastcgi_pass unix:{home}/srv/run/shop.sock;
+            include /etc/nginx/fastcgi.conf; fastcgi_param HTTP_HOST $http_host;
+            fastcgi_pass unix:{home}/srv/run/shop.sock;
             fastcgi_cache pages; fastcgi_cache_key $request_uri; fastcgi_cache_valid 200 1h; fastcgi_cache_lock on;
             fastcgi_cache_bypass $skip; fastcgi_no_cache $skip;
         }}

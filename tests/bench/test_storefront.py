@@ -243,9 +243,7 @@ def test_the_storefront_against_the_commit_before_purging(tmp_path: Path, tell: 
     ratios = {kind: visits["default"][0] / visits[kind][0] for kind in AIMS}
     cpu, images = (ours / theirs for ours, theirs in zip(bought["default"], bought["uncached"], strict=True))
     tell("shoppers: " + "; ".join(f"{ratios[kind]:.1f} × {kind}, aim ≥ {aim}" for kind, aim in AIMS.items()))
-    tell(
-        f"a buying visit: {cpu:.2f} × PHP's CPU, aim ≤ {AIM_CPU}; {images:.2f} × image bytes, aim ≤ {AIM_IMAGES}; {bought}"
-    )
+    tell(f"a buying visit: {cpu:.2f} × PHP's CPU, aim ≤ {AIM_CPU}; {images:.2f} × image bytes, aim ≤ {AIM_IMAGES}")
     assert all(visits["default"][1] <= visits[kind][1] * NOISE and ratios[kind] * NOISE >= AIMS[kind] for kind in AIMS)
     assert cpu <= AIM_CPU * NOISE
     assert images <= AIM_IMAGES * NOISE

@@ -9,8 +9,8 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Mapping, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any, Protocol
 from urllib.parse import parse_qs, urlsplit
@@ -244,11 +244,15 @@ def write_nginx_config(path: Path, text: str) -> None:
     path.write_text(text.replace("\nhttp {\n", "\nhttp {\n" + folders))
 
 
-def start_purger(folder: Path | str, port: int) -> subprocess.Popen[bytes]:
-    """Start thems-purge for a page cache. It reads the purge log at a local port."""
-    return subprocess.Popen(
-        [sys.executable, find_program("thems-purge"), folder, f"http://127.0.0.1:{port}/thems-purges"]
-    )
+@contextmanager
+def run_purger(folder: Path | str, port: int) -> Iterator[subprocess.Popen[bytes]]:
+    """Run thems-purge for a page cache. It reads the purge log at a local port."""
+    url = f"http://127.0.0.1:{port}/thems-purges"
+    with subprocess.Popen([sys.executable, find_program("thems-purge"), folder, url]) as purger:
+        try:
+            yield purger
+        finally:
+            purger.kill()
 
 
 def start_page_cache(folder: Path, variables: Mapping[str, Any]) -> subprocess.Popen[bytes]:

@@ -18,7 +18,7 @@ from typing import Any
 
 import requests
 
-from tests.support.balancer_lab import ROLES, BalancerLab, role_defaults, start_page_cache, start_purger
+from tests.support.balancer_lab import ROLES, BalancerLab, role_defaults, run_purger, start_page_cache
 from tests.support.bundled_files import write_bundled_files
 from tests.support.mariadb_install import INSTALL_OPTIONS
 from tests.support.ports import free_port
@@ -165,9 +165,7 @@ def _front(running: ExitStack, shop: LoopbackShop, web: WebLab, more: dict[str, 
     running.callback(process.wait, 10)
     running.callback(process.terminate)
     running.callback(balancer.stop)
-    shop.purger = start_purger(given["balancer_cache_folder"], given["balancer_web_port"])
-    running.callback(shop.purger.wait, 10)
-    running.callback(shop.purger.kill)
+    shop.purger = running.enter_context(run_purger(folder / "pages", ports["balancer_web_port"]))
     balancer.start()
     balancer.put_up({"shop-web-1": (web.url.removeprefix("http://"), 100)})
     eventually(lambda: shop.ask("/").status_code == 200, "the shop does not respond", within_s=30)

@@ -1,5 +1,6 @@
 """A load balancer with its nginx page cache, and a fake web server behind it."""
 
+import json
 import subprocess
 import threading
 import time
@@ -22,6 +23,7 @@ class Web:
     def __init__(self) -> None:
         self.asked, self.status, self.takes_s, self.headers = 0, 200, 0.05, dict[str, str]()
         self.is_in_maintenance = False  # then responses are uncacheable, like the 503 page of maintenance mode
+        self.purges: list[str] | None = []  # the tags of each entry of the purge log; None: it cannot be read
         web = self
 
         class Page(BaseHTTPRequestHandler):
@@ -31,6 +33,12 @@ class Web:
             def do_GET(self) -> None:
                 if self.path == "/healthz":
                     return self.answer(200, "well")
+                if self.path.startswith("/thems-purges"):
+                    since = int(self.path.partition("=")[2] or len(web.purges or ()))
+                    entries = [[at, "id", tags] for at, tags in enumerate(web.purges or (), 1) if at >= since]
+                    return self.answer(
+                        404 if web.purges is None else 200, json.dumps({"release": "a", "entries": entries})
+                    )
                 web.asked += 1
                 web.headers = {name.lower(): value for name, value in self.headers.items()}
                 time.sleep(web.takes_s)
@@ -52,6 +60,9 @@ class Web:
                 self.send_header("Content-Length", str(len(text)))
                 if location:
                     self.send_header("Location", location)
+                if self.path.startswith("/tagged/"):  # as thems-page-cache.php does
+                    self.send_header("X-Cache-Tags", f"{len(web.purges or ())} a {self.path.split('/')[2]}")
+                    self.send_header("X-Accel-Expires", f"@{int(time.time()) + 3600}")
                 if "/prices/" in self.path:
                     self.send_header("Vary", "Accept-Encoding, Accept-Language")
                 if "/cart/" in self.path:
@@ -76,6 +87,7 @@ class Front:
     balancer: BalancerLab
     nginx: "subprocess.Popen[bytes]"
     https_port: int = 0
+    web_port: int = 0  # where nginx and thems-purge reach the web servers
 
     @property
     def url(self) -> str:
@@ -107,4 +119,4 @@ def start(folder: Path, address: str, for_peers: int, log: Path | None = None, *
         balancer.config.write_text(balancer.config.read_text().replace("frontend shop\n", noting))
     nginx = start_page_cache(folder, given)
     balancer.start()
-    return Front(balancer, nginx, int(str(more.get("balancer_https_port", 0))))
+    return Front(balancer, nginx, int(str(more.get("balancer_https_port", 0))), ports["balancer_web_port"])

@@ -14,7 +14,8 @@ from playwright.sync_api import Page, sync_playwright
 RECORDER = """<?php
 PHP_SAPI === 'cli' || register_shutdown_function(fn() => register_shutdown_function(function () {
     $cpu = getrusage();
-    $now = $cpu['ru_utime.tv_sec'] + $cpu['ru_stime.tv_sec'] + ($cpu['ru_utime.tv_usec'] + $cpu['ru_stime.tv_usec']) / 1e6;
+    $now = $cpu['ru_utime.tv_sec'] + $cpu['ru_utime.tv_usec'] / 1e6;
+    $now += $cpu['ru_stime.tv_sec'] + $cpu['ru_stime.tv_usec'] / 1e6;
     $spent = $now - (float) @file_get_contents($before = ABSPATH . '../cpu-' . getmypid());
     file_put_contents($before, $now);
     $line = json_encode([$_SERVER['REQUEST_METHOD'], $_SERVER['REQUEST_URI'], $spent]);

@@ -6,6 +6,7 @@ import subprocess
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -15,7 +16,7 @@ import trustme
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from tests.support.balancer_lab import log_in_to
+from tests.support.balancer_lab import log_in_to, run_purger
 from tests.support.edge_lab import GIVEN_UP_S, Edge, unplugged
 from tests.support.page_cache_lab import NEW_S, SHOP, Front, Web, start
 from tests.support.ports import free_port
@@ -227,6 +228,33 @@ def test_a_purged_page_is_removed_from_every_edge(
     statuses = balancers.purge(hosts, SHOP, [], ["/skóra/"])
     web.status = 200
     assert [statuses[name] for name in ("us", "br")] == [{"/skóra/": [500]}] * 2
+
+
+def test_a_change_purges_its_pages_on_the_origin_and_all_edges(edges: list[Edge], home: Front, web: Web) -> None:
+    def read_all(tag: str) -> set[str]:
+        return {edge.ask(f"/tagged/{tag}/")[1] for edge in edges}
+
+    with ExitStack() as purgers:
+        for edge in edges:
+            purgers.enter_context(run_purger(edge.folder / "cache" / "pages", edge.status_port))
+        web.purges = ["all"]
+        [changed], [other] = read_all("p1"), read_all("p2")
+        time.sleep(3 * NEW_S)
+        assert read_all("p1") == {changed}, "a tagged page has only the short TTL"
+        assert not {"x-cache-tags", "x-accel-expires"} & {*map(str.lower, edges[0].ask("/tagged/p1/")[0].headers)}
+        web.purges.append("p1")
+        # The edges purge first, and fetch the old page again from an origin that is late.
+        eventually(lambda: edges[0].ask("/tagged/p1/")[0].headers["X-Edge-Cache-Status"] == "MISS", "no purge", 20)
+        purgers.enter_context(run_purger(home.balancer.folder / "pages", home.web_port))
+        eventually(lambda: changed not in read_all("p1"), "an edge still serves the old page", within_s=20)
+        assert read_all("p2") == {other}
+
+
+def test_only_a_mini_cart_s_request_for_the_empty_cart_is_cached(edge: Edge) -> None:
+    mini_cart = {"Content-Type": "application/json", "Cache-Control": "no-cache", "Referer": f"https://{SHOP}/"}
+    others = ({"Cookie": "woocommerce_items_in_cart=1"}, {"Cart-Token": "a"}, {"Origin": "https://a"}, {"Referer": ""})
+    responses = [edge.ask("/wp-json/wc/store/v1/cart", **mini_cart | more)[0] for more in ({}, *others)]  # type: ignore[arg-type]
+    assert ["X-Edge-Cache-Status" in one.headers for one in responses] == [True] + [False] * len(others)
 
 
 @pytest.mark.nightly

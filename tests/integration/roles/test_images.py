@@ -11,6 +11,10 @@ from tests.support.loopback_shop import LoopbackShop, loopback_shop
 
 pytestmark = pytest.mark.timeout(600)
 PROFILES = Path("/usr/share/color/icc")
+CONVERT = """
+$image->transformImageColorspace(Imagick::COLORSPACE_{});
+$image->setImageProfile('icc', file_get_contents('{}'));
+"""
 # `$image` becomes an upload. The result has, for each size: its name, format, bytes, and the sRGB color at its centre.
 HELPERS = """
 $uploads = dirname(ABSPATH) . '/uploads';
@@ -34,7 +38,8 @@ function describe($file) {
         'color' => array_slice(array_values($color), 0, 3)];
 }
 function report($id) {
-    $sizes = array_map(fn($size) => describe(dirname(get_attached_file($id)) . "/{$size['file']}"), wp_get_attachment_metadata($id)['sizes']);
+    $folder = dirname(get_attached_file($id));
+    $sizes = array_map(fn($size) => describe("$folder/{$size['file']}"), wp_get_attachment_metadata($id)['sizes']);
     return ['id' => $id, 'original' => describe(get_attached_file($id)), 'sizes' => $sizes];
 }
 function upload($image, $name) {
@@ -73,10 +78,8 @@ def expect_webp_in_the_original_s_color(found: dict[str, Any]) -> None:
     [
         ("plain.jpg", ""),
         ("wide.jpg", f"$image->profileImage('icc', file_get_contents('{PROFILES}/compatibleWithAdobeRGB1998.icc'));"),
-        ("gray.jpg", "$image->transformImageColorspace(Imagick::COLORSPACE_GRAY);"
-                     f"$image->setImageProfile('icc', file_get_contents('{PROFILES}/Gray-CIE_L.icc'));"),
-        ("print.jpg", "$image->transformImageColorspace(Imagick::COLORSPACE_CMYK);"
-                      f"$image->setImageProfile('icc', file_get_contents('{PROFILES}/ghostscript/default_cmyk.icc'));"),
+        ("gray.jpg", CONVERT.format("GRAY", PROFILES / "Gray-CIE_L.icc")),
+        ("print.jpg", CONVERT.format("CMYK", PROFILES / "ghostscript" / "default_cmyk.icc")),
         ("palette.png", "$image->quantizeImage(64, Imagick::COLORSPACE_SRGB, 0, false, false);"),
     ],
     ids=["srgb", "adobe-rgb", "gray", "cmyk", "palette"],

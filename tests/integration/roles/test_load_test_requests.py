@@ -18,17 +18,19 @@ from thems_jobs.resources import find_resource
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.woocommerce]
 OPEN = """
-foreach (['coming_soon' => 'no', 'cod_settings' => ['enabled' => 'yes'], 'default_country' => 'DE:DE-BE'] as $name => $value) {
-    update_option("woocommerce_$name", $value);
-}
+WC_Install::newly_installed();  // it adds the mini-cart to a block theme's header
+$settings = ['coming_soon' => 'no', 'cod_settings' => ['enabled' => 'yes'], 'default_country' => 'DE:DE-BE'];
+foreach ($settings as $name => $value) update_option("woocommerce_$name", $value);
 $size = new WC_Product_Attribute();
 $size->set_name('Hat size');
 $size->set_options(['S']);
 $size->set_variation(true);
 $product = new WC_Product_Variable();
 $product->set_props(['name' => 'Hat', 'attributes' => [$size], 'default_attributes' => ['hat-size' => 'S']]);
+$product->set_category_ids([wp_insert_term('Hats', 'product_cat')['term_id']]);
 $variation = new WC_Product_Variation();
-$variation->set_props(['parent_id' => $product->save(), 'attributes' => ['hat-size' => 'S'], 'regular_price' => 9, 'virtual' => true]);
+$variation->set_props(['parent_id' => $product->save(), 'attributes' => ['hat-size' => 'S']]);
+$variation->set_props(['regular_price' => 9, 'virtual' => true]);
 $variation->save();
 """
 VISITS = """
@@ -92,7 +94,7 @@ def test_a_buying_visit_has_the_browser_s_requests(shop: LoopbackShop, tmp_path:
     kinds, files = take_requests(shop)
     run_scenario(shop, tmp_path, ["order"])
     our_kinds, our_files = take_requests(shop)
-    print(kinds, our_kinds, len(files), sorted(files - our_files), sorted(our_files - files))
+    assert kinds["cart"] >= 2
     assert [our_kinds[kind] for kind in ("page", "form", "order")] == [
         kinds[kind] for kind in ("page", "form", "order")
     ]
@@ -100,7 +102,7 @@ def test_a_buying_visit_has_the_browser_s_requests(shop: LoopbackShop, tmp_path:
     assert abs(our_kinds["cart"] - kinds["cart"]) <= 1 <= our_kinds["address"]
     assert abs(our_kinds.total() - kinds.total()) <= 2
     # Only a browser finds the parts that a script loads.
-    assert len(our_files & files) >= 0.75 * len(files)
+    assert len(our_files & files) >= 0.95 * len(files)
     assert len(our_files - files) <= 0.05 * len(files)
 
 

@@ -87,8 +87,8 @@ def test_changes_of_content_menus_and_settings_purge_the_page(shop: LoopbackShop
     link = """'<!-- wp:navigation-link {"label":"%s","url":"/"} /-->'"""
     ids = shop.php(f"""
         $menu = {menu % (link % "Old menu")};
-        $content = "Old text<!-- wp:navigation {{\\"ref\\":$menu}} /--><!-- wp:latest-comments /--><!-- wp:categories /-->";
-        echo $menu, ' ', wp_insert_post(['post_status' => 'publish', 'post_title' => 'News', 'post_content' => $content]);
+        $text = "Old<!-- wp:navigation {{\\"ref\\":$menu}} /--><!-- wp:latest-comments /--><!-- wp:categories /-->";
+        echo "$menu ", wp_insert_post(['post_status' => 'publish', 'post_title' => 'News', 'post_content' => $text]);
     """).split()
     await_text(shop, "/news/", "Old menu")
     for change, shown in (

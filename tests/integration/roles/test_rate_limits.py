@@ -350,7 +350,8 @@ def test_under_overload_shoppers_with_carts_skip_the_waiting_room(balancer: Bala
     with occupied(balancer, web, CROWD) as threads:
         answer = (visitor := Visitor(balancer)).ask("/hats/", **BROWSER)
         assert (answer.status_code, "You are in the queue" in answer.text) == (429, True)
-        assert visitor.ask("/?wc-ajax=add_to_cart", "product_id=7&quantity=2", Referer="http://shop/hats/?x").json() == {
+        item = "product_id=7&quantity=2"
+        assert visitor.ask("/?wc-ajax=add_to_cart", item, Referer="http://shop/hats/?x").json() == {
             "error": True, "product_url": "http://shop/hats/?add-to-cart=7&quantity=2"
         }  # fmt: skip
         passing = [
@@ -400,8 +401,8 @@ def test_after_an_overload_visitors_are_admitted_in_order_of_arrival(balancer: B
 def test_the_waiting_room_submits_a_browser_s_form_on_admission(
     balancer: BalancerLab, web: WebMachine, encoding: str
 ) -> None:
-    form = f"""<form method=post action=/hat/ accept-charset=utf-8 enctype={encoding}><input name=submit value='Żółć "%s"'>
-        <input type=file name=logo><button name=add-to-cart value=7>Add</button></form>"""
+    form = f"""<form method=post action=/hat/ accept-charset=utf-8 enctype={encoding}>
+        <input name=submit value='Żółć "%s"'><input type=file name=logo><button name=add-to-cart value=7>Add</button>"""
     with open_browser() as page:
         page.goto(f"http://127.0.0.1:{balancer.port}/hat/")
         page.set_default_timeout(30_000)

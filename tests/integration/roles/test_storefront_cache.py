@@ -21,9 +21,11 @@ MINI_CART = {"Content-Type": "application/json", "Cache-Control": "no-cache", "R
 ADDRESS = {"first_name": "Ada", "last_name": "L", "address_1": "Street 1", "city": "Town", "email": "ada@example.com"}
 POSTCODES = {"DE": "10115", "PL": "00-001"}
 OPEN = """
+WC_Install::newly_installed();  // it adds the mini-cart to a block theme's header
 $settings = [
-    'coming_soon' => 'no', 'cod_settings' => ['enabled' => 'yes'], 'default_country' => 'DE:DE-BE', 'calc_taxes' => 'yes',
-    'default_customer_address' => 'base', 'tax_display_shop' => 'incl', 'tax_based_on' => 'billing',
+    'coming_soon' => 'no', 'cod_settings' => ['enabled' => 'yes'], 'default_country' => 'DE:DE-BE',
+    'calc_taxes' => 'yes', 'default_customer_address' => 'base', 'tax_display_shop' => 'incl',
+    'tax_based_on' => 'billing',
 ];
 foreach ($settings as $name => $value) update_option("woocommerce_$name", $value);
 foreach (['DE' => 20, 'PL' => 50] as $country => $rate) {
@@ -124,6 +126,9 @@ def test_prices_and_stock_are_purged_whoever_changes_them(shop: LoopbackShop, id
     def save(name: str, props: str) -> str:
         return f"$product = wc_get_product({ids[name]}); $product->set_props({props}); $product->save();"
 
+    def restock(quantity: int, *names: str) -> str:
+        return shop.php("".join(f"wc_update_product_stock({ids[name]}, {quantity});" for name in names))
+
     sale = save("bag", "['sale_price' => 50, 'date_on_sale_from' => time() + 3]") + "sleep(4);"
     put = {"method": "PUT", "auth": ("admin", ids["key"]), "json": {"regular_price": "70"}}
     changes = {
@@ -132,10 +137,10 @@ def test_prices_and_stock_are_purged_whoever_changes_them(shop: LoopbackShop, id
         "a variation": lambda: shop.php(save("small", "['regular_price' => 60]")),
         "a scheduled sale": lambda: shop.php(f"{sale} do_action('woocommerce_scheduled_sales');"),
         "an order": lambda: Guest(shop).order(ids["hat"]),
-        "the last item": lambda: (shop.php(f"wc_update_product_stock({ids['cap']}, 1);"), Guest(shop).order(ids["cap"])),
+        "the last item": lambda: (restock(1, "cap"), Guest(shop).order(ids["cap"])),
         "hiding it": lambda: shop.php("update_option('woocommerce_hide_out_of_stock_items', 'yes');"),
         # The hat's page would recommend the cap again only once it has a reason of its own to be rendered.
-        "restocking": lambda: shop.php(f"foreach ([{ids['cap']}, {ids['hat']}] as $id) wc_update_product_stock($id, 90);"),
+        "restocking": lambda: restock(90, "cap", "hat"),
         "a tax rate": lambda: shop.php("WC_Tax::_update_tax_rate(1, ['tax_rate' => 10]);"),
     }  # fmt: skip
     await_agreement(shop)
@@ -162,8 +167,9 @@ def test_an_order_purges_only_pages_with_the_product(
     assert purged == {page, "/shop/", f"/product-category/{name}s/"}
 
 
+@pytest.mark.usefixtures("ids")
 @pytest.mark.parametrize("theme", ["twentytwentyfive", "storefront"])
-def test_browsing_needs_no_php_before_or_after_an_order(shop: LoopbackShop, ids: dict[str, Any], theme: str) -> None:
+def test_browsing_needs_no_php_before_or_after_an_order(shop: LoopbackShop, theme: str) -> None:
     urls = [shop.address + path for path in ("/favicon.ico", "/shop/", "/product-category/hats/", "/product/hat/")]
     shop.wear(theme)
     try:
@@ -183,14 +189,14 @@ def test_browsing_needs_no_php_before_or_after_an_order(shop: LoopbackShop, ids:
             assert take_php_requests(shop.release) == []
             add_to_cart(page, shop.address)
             page.goto(f"{shop.address}/checkout/", wait_until="networkidle")
-            assert page.locator('input[autocomplete~="email"]').input_value() == "ada@example.com", (
-                "the session is lost"
-            )
+            email = page.locator('input[autocomplete~="email"]').input_value()
+            assert email == "ada@example.com", "the session is lost"
     finally:
         shop.wear("twentytwentyfive")
         shop.php("do_action('thems_purge_page_cache');")
 
 
+@pytest.mark.usefixtures("ids")
 def test_api_clients_get_cart_tokens_of_their_own_and_the_mini_cart_gets_none(shop: LoopbackShop) -> None:
     shared = eventually(
         lambda: (one := shop.ask(CART, headers=MINI_CART)).headers.get("X-Cache-Status") == "HIT" and one, "no hit", 10

@@ -301,3 +301,16 @@ def test_show_lists_all_backends_during_reloads(balancer: BalancerLab, web: dict
         for _ in range(3):
             shown = balancer.show()
             assert {name: s["weight"] for name, s in shown["servers"].items()} == {"web-1": 100, "web-2": 10}
+
+
+def test_an_earlier_version_s_list_gets_the_static_backend(balancer: BalancerLab, web: dict[str, WebMachine]) -> None:
+    def fetch_script() -> str:
+        return requests.get(f"http://127.0.0.1:{balancer.port}/wp-includes/a.js?ver=1", timeout=10).text
+
+    balancer.put_up(table(web, web_1=100))
+    balancer.servers.write_text(f"# serial 7\nbackend web\n    server web-2 {web['web-2'].address} weight 100 check\n")
+    assert [bool(balancer.run("create").stdout) for _ in range(2)] == [True, False]
+    balancer.reload()
+    eventually(lambda: fetch_script() == "web-2", "static files do not reach the listed server", within_s=15)
+    balancer.put_up(table(web, web_2=0, web_3=100))
+    eventually(lambda: {fetch_script() for _ in range(9)} == {"web-3"}, "a drained server gets static files", 15)

@@ -90,7 +90,10 @@ if (IS_FILL) {
         require __DIR__ . '/thems-page-cache/tags.php';
     }
 
-    add_action('wc_ajax_get_refreshed_fragments', Response::share_empty_cart(...), PHP_INT_MIN);
+    add_action('wc_ajax_get_refreshed_fragments', static function (): void {
+        Response::share_empty_cart();
+        add_filter('nocache_headers', '__return_empty_array', PHP_INT_MAX);  // wp_die() sends them again
+    }, PHP_INT_MIN);
     // The Cart-Token names a session, so it is never shared. The nonce is that of all guests.
     add_filter('rest_pre_serve_request', static function (mixed $served, mixed $response, \WP_REST_Request $request): mixed {
         if ($request->get_route() === '/wc/store/v1/cart' && $request->get_method() === 'GET' && !$response->is_error()) {

@@ -1,12 +1,12 @@
 <?php
 
 // A guest keeps WooCommerce's session cookie for two days after the cart was emptied, and it bypasses the page cache.
-// While the session changes no page, its cookie gets a prefix that the caches ignore. PHP sees it under its own name.
+// While the session changes no page, its cookie gets a name that the caches ignore. PHP sees it under its own name.
 
 namespace Thems\PageCache;
 
 const SESSION_COOKIE = 'wp_woocommerce_session_';
-const PARKED = 'idle_';
+const PARKED = 'idle_wc_session_';  // WooCommerce drops a Set-Cookie whose name contains that of a later one
 // What WooCommerce keeps in a session that only the cart and the checkout read. Any other value may change pages.
 const CHECKOUT_KEYS = '/^(customer|cart_totals|(removed_cart_contents|coupon_discount(_tax)?_totals|order_awaiting_payment)'
     . '|chosen_(shipping_methods|payment_method)|previous_shipping_methods|shipping_(for_package_.+|method_counts)|store_api_.+|thems_last_order)$/';
@@ -59,7 +59,7 @@ function park_idle_session(): void
     if ($name && defined('WP_CACHE') && WP_CACHE && did_action('wp_loaded') && is_idle()) {
         $sent = preg_grep('/^set-cookie: ' . $name . '=/i', headers_list());  // WooCommerce may have renewed or deleted it
         $value = $sent ? urldecode(strtok(explode('=', end($sent), 2)[1], ';')) : wp_unslash($_COOKIE[$name]);
-        send_cookie(PARKED . $name, is_string($value) && str_contains($value, '|') ? $value : '');
+        send_cookie(str_replace(SESSION_COOKIE, PARKED, $name), is_string($value) && str_contains($value, '|') ? $value : '');
         send_cookie($name, '');
     }
 }
@@ -79,8 +79,8 @@ function accept_shared_nonce(mixed $user, mixed $action = ''): mixed
 }
 
 // Each request first restores the name. If it ends unexpectedly, the visitor bypasses the cache.
-foreach (preg_grep('/^' . PARKED . SESSION_COOKIE . '[0-9a-f]{32}$/', array_map('strval', array_keys($_COOKIE))) as $thems_parked) {
-    $thems_name = substr($thems_parked, strlen(PARKED));
+foreach (preg_grep('/^' . PARKED . '[0-9a-f]{32}$/', array_map('strval', array_keys($_COOKIE))) as $thems_parked) {
+    $thems_name = str_replace(PARKED, SESSION_COOKIE, $thems_parked);
     $thems_value = isset($_COOKIE[$thems_name]) || !is_string($_COOKIE[$thems_parked]) ? '' : $_COOKIE[$thems_parked];
     $thems_value && $_COOKIE[$thems_name] = $thems_value;
     add_action('plugins_loaded', static function () use ($thems_parked, $thems_name, $thems_value): void {
