@@ -122,7 +122,7 @@ def await_agreement(shop: LoopbackShop) -> None:
     eventually(agrees, "a cached page differs from the uncached one", within_s=15)
 
 
-def test_prices_and_stock_are_purged_whoever_changes_them(shop: LoopbackShop, ids: dict[str, Any]) -> None:
+def test_prices_and_stock_are_purged_after_each_kind_of_change(shop: LoopbackShop, ids: dict[str, Any]) -> None:
     def save(name: str, props: str) -> str:
         return f"$product = wc_get_product({ids[name]}); $product->set_props({props}); $product->save();"
 

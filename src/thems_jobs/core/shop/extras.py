@@ -22,6 +22,7 @@ OWNED_CONSTANTS = {
     for reason, names in {
         "the platform file names the database": "DB_HOST DB_NAME DB_USER DB_PASSWORD DB_COLLATE",
         "shop.url in the platform file sets it": "WP_HOME WP_SITEURL",
+        "balancing.page_cache_ttl_s in the platform file sets it": "THEMS_PAGE_CACHE_TTL_S",
         "only deployments change code": "DISALLOW_FILE_MODS AUTOMATIC_UPDATER_DISABLED FS_METHOD",
         "a timer runs WP-Cron": "DISABLE_WP_CRON ALTERNATE_WP_CRON",
         "releases have one layout": "ABSPATH WPINC WP_CONTENT_DIR WP_PLUGIN_DIR WPMU_PLUGIN_DIR WP_LANG_DIR UPLOADS",

@@ -51,14 +51,14 @@ def test_an_outdated_page_stays_for_those_who_waited_for_it_but_only_once(cache:
 
 
 def test_after_a_restore_only_pages_of_the_present_position_stay(cache: Cache) -> None:
-    for position in (3, 4, 5):
+    for position in (5, 6, 7):
         store(cache, f"at-{position}", f"{position} a p1")
     cache.apply([])
-    cache.apply([(4, "x", "p9")])
-    assert list_kept(cache) == ["at-4"]
-    store(cache, "from-a-peer", "5 a p1")
-    cache.apply([(4, "x", "p9")])
-    assert list_kept(cache) == ["at-4"]
+    cache.apply([(6, "x", "p9")])
+    assert list_kept(cache) == ["at-6"]
+    store(cache, "from-a-peer", "7 a p1")
+    cache.apply([(6, "x", "p9")])
+    assert list_kept(cache) == ["at-6"]
 
 
 def test_pages_of_both_releases_stay_until_a_deployment_has_ended(cache: Cache) -> None:

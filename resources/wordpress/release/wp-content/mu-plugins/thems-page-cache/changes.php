@@ -1,6 +1,6 @@
 <?php
 
-// Turns WordPress' changes into entries of the purge log (see log.php), whoever makes them.
+// Turns WordPress' changes into entries of the purge log (see log.php), in requests and commands alike.
 // A change of a product purges the pages that show it. A change of other public content purges all pages.
 
 namespace Thems\PageCache;
