@@ -44,6 +44,8 @@ BEFORE = "c752bf22"
 CORES, AT_ONCE = 0.8, 4  # of the web server, and the shoppers who keep it saturated
 PRODUCTS, SIMPLE, CATEGORIES, CHANGES = 1000, 400, 20, 1000
 MIX = ["browse"] * 90 + ["cart"] * 7 + ["buy"] * 3
+# A third of the mix (30, 2 and 1) has fewer carts, which favours those baselines.
+VISITS = {"default": MIX * 3, "uncached": MIX[2::3], "ten-seconds": MIX[2::3], "fastcgi": MIX}
 CART = "/wp-json/wc/store/v1/cart"
 MINI_CART = {"Content-Type": "application/json", "Cache-Control": "no-cache", "Accept": "*/*"}
 AIMS = {"uncached": 10, "ten-seconds": 3, "fastcgi": 2}
@@ -171,8 +173,8 @@ def warm(site: Site, paths: list[str]) -> None:
         list(threads.map(lambda path: Visitor(site, random.Random()).send(path), paths))
 
 
-def run_visits(site: Site, rounds: int) -> list[float]:
-    kinds = [kind for seed in range(rounds) for kind in random.Random(seed).sample(MIX, len(MIX))]
+def run_visits(site: Site, mix: list[str]) -> list[float]:
+    kinds = random.Random(0).sample(mix, len(mix))
     with ThreadPoolExecutor(AT_ONCE) as threads:
         return [
             *itertools.chain(*threads.map(lambda n: Visitor(site, random.Random(n)).visit(kinds[n]), range(len(kinds))))
@@ -181,18 +183,18 @@ def run_visits(site: Site, rounds: int) -> list[float]:
 
 def measure_visits(site: Site, kind: str) -> tuple[float, float]:
     """Return the visits a second of a saturated web server, and the p95 in seconds."""
-    catalog, rounds = list_pages([*range(1, PRODUCTS + 1)]), 3 if kind == "default" else 1
+    catalog, mix = list_pages([*range(1, PRODUCTS + 1)]), VISITS[kind]
     catalog += [f"/product-category/line-{number}/" for number in range(CATEGORIES)]
     if kind == "default":
         warm(site, catalog)
     if kind == "fastcgi":
-        run_visits(site, rounds)  # it then has every page of the same visits
+        run_visits(site, mix)  # it then has every page of the same visits
     with share_cpu(site.pids, CORES):
         began = time.monotonic()
-        times_s = run_visits(site, rounds)
+        times_s = run_visits(site, mix)
         if kind == "default":  # all that the orders have purged counts, even if these visitors did not come back to it
             warm(site, catalog)
-        return rounds * len(MIX) / (time.monotonic() - began), quantiles(times_s, n=20)[-1]
+        return len(mix) / (time.monotonic() - began), quantiles(times_s, n=20)[-1]
 
 
 def measure_staleness_s(site: Site) -> float:
@@ -202,8 +204,8 @@ def measure_staleness_s(site: Site) -> float:
     def watch() -> None:
         while not done.wait(0.05):
             began, page = time.time(), Visitor(site, random.Random()).send("/product/item-7/")
-            price, stock = (re.findall(pattern, page)[0] for pattern in (r'"price":"([\d.]+)"', r">(\d+) in stock"))
-            seen.append((began, int(float(price)), int(stock) % 100000))
+            price, stock = (re.findall(pattern, page)[0] for pattern in (r'"prices":{"price":"(\d+)"', r">(\d+) in stock"))
+            seen.append((began, int(price) // 100, int(stock) % 100000))
 
     def shop_around() -> None:
         while not done.wait(0.5):

@@ -358,6 +358,7 @@ def test_under_overload_shoppers_with_carts_skip_the_waiting_room(balancer: Bala
             threads.submit(Visitor(balancer).ask, PAID, "{}", **REPORTS),
             threads.submit(Visitor(balancer).ask, "/checkout/", **BROWSER, Cookie="woocommerce_items_in_cart=1"),
             threads.submit(Visitor(balancer).ask, "/?wc-api=paid", "order=7"),
+            threads.submit(Visitor(balancer).ask, "/checkout/", **BROWSER, Cookie="idle_wc_session_1f=a"),
             # Forms that the waiting room's page cannot keep, or must not submit again.
             threads.submit(
                 Visitor(balancer).ask, "/wp-comments-post.php", "comment=Fine", **BROWSER, Origin=visitor.url
