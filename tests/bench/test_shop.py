@@ -221,7 +221,7 @@ def upload_s(editor: Browser) -> float:
         began = time.monotonic()
         media = upload(editor, f"hat-{number}.png", content).json()["media_details"]
         took.append(time.monotonic() - began)
-        assert len(media["sizes"]) == 7, media
+        assert len(media["sizes"].keys() - {"full-webp"}) == 7, media
     return median(took)
 
 

@@ -27,10 +27,14 @@ PAGE_S = 120  # the longest that a page may take
 
 
 class Browser(requests.Session):
-    """A browser on the lab host, which sends the shop's Host header."""
+    """A browser on the lab host, which sends the shop's Host header.
 
-    def __init__(self, shop: Shop) -> None:
+    It bypasses the page cache unless `cached` is set, so that a test sees what the web servers do.
+    """
+
+    def __init__(self, shop: Shop, cached: bool = False) -> None:
         super().__init__()
+        self.headers["Accept"] = "*/*" if cached else "application/xhtml+xml"
         self.headers["Host"] = urlsplit(shop.layout.shop).netloc
         self.computer = shop.layout.shop_on_host
         self.mount("https://", HostHeaderAdapter())
@@ -97,7 +101,7 @@ def uploading(shop: DatabaseShop, pause_s: float = 0.0) -> Iterator[list[dict[st
             one.result()
     for path in [path for media in kept for path in paths_of(media).values()]:
         shown = Browser(shop).visit("GET", path)
-        assert (shown.status_code, shown.content[:4]) == (200, content[:4]), path
+        assert (shown.status_code, shown.content[:4]) == (200, b"RIFF" if path.endswith(".webp") else content[:4]), path
 
 
 def install_shop(shop: DatabaseShop, *options: str) -> None:

@@ -36,7 +36,7 @@ def editor(database_shop: DatabaseShop) -> Browser:
 
 def look(shop: DatabaseShop, path: str) -> requests.Response:
     """Request a page as an anonymous visitor."""
-    return Browser(shop).visit("GET", path)
+    return Browser(shop, cached=True).visit("GET", path)
 
 
 def test_an_image_is_in_the_store_with_all_its_sizes(editor: Browser, database_shop: DatabaseShop) -> None:
@@ -44,9 +44,9 @@ def test_an_image_is_in_the_store_with_all_its_sizes(editor: Browser, database_s
     paths = paths_of(media)
     assert {"thumbnail", "medium", "large", "full"} <= paths.keys()
     unseen = paths.pop("medium")
-    for path in paths.values():
-        shown = look(database_shop, path)
-        assert (shown.status_code, shown.headers["Content-Type"]) == (200, "image/png"), path
+    for size, path in paths.items():
+        shown, kind = look(database_shop, path), "image/png" if size == "full" else "image/webp"
+        assert (shown.status_code, shown.headers["Content-Type"]) == (200, kind), path
     for vm in database_shop.tier("web"):
         assert not database_shop.ssh(vm, "sudo find /srv/shop/shared/uploads -type f").strip(), vm.name
     again = upload(editor, "hat.png", picture(300, 300)).json()

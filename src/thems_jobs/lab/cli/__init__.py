@@ -398,7 +398,8 @@ def generate_traffic(
         signal.signal(number, lambda *_: stop.set())
     threading.Thread(target=_stop_when_done, args=(stop, seconds, stop_file), daemon=True).start()
     ca_file = acme_server.get_root_certificate_path(layout)
-    profiles = [load_generator.LoadProfile(count, url or f"{layout.shop}/", pause, 15.0, ca_file)]
+    # The page cache would hide what happens to the web servers.
+    profiles = [load_generator.LoadProfile(count, url or f"{layout.shop}/?uncached", pause, 15.0, ca_file)]
     if slow_count > 0:
         slow = slow_url or f"{layout.shop}/slow.php?seconds=10"
         profiles.append(load_generator.LoadProfile(slow_count, slow, pause, 60.0, ca_file))
