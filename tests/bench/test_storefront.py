@@ -48,6 +48,7 @@ MIX = ["browse"] * 90 + ["cart"] * 7 + ["buy"] * 3
 VISITS = {"default": MIX * 3, "uncached": MIX[2::3], "ten-seconds": MIX[2::3], "fastcgi": MIX}
 CART = "/wp-json/wc/store/v1/cart"
 MINI_CART = {"Content-Type": "application/json", "Cache-Control": "no-cache", "Accept": "*/*"}
+SHOWN = (r'"prices":{"price":"(\d+)"', r">(\d+) in stock")  # on a product's page: cents, and the quantity
 AIMS = {"uncached": 10, "ten-seconds": 3, "fastcgi": 2}
 AIM_CPU, AIM_IMAGES, AIM_STALE_S = 0.45, 0.6, 2.0
 # It prints when each change is saved. Change N sets the price or the stock to N.
@@ -204,7 +205,7 @@ def measure_staleness_s(site: Site) -> float:
     def watch() -> None:
         while not done.wait(0.05):
             began, page = time.time(), Visitor(site, random.Random()).send("/product/item-7/")
-            price, stock = (re.findall(pattern, page)[0] for pattern in (r'"prices":{"price":"(\d+)"', r">(\d+) in stock"))
+            price, stock = (re.findall(pattern, page)[0] for pattern in SHOWN)
             seen.append((began, int(price) // 100, int(stock) % 100000))
 
     def shop_around() -> None:
