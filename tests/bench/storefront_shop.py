@@ -20,6 +20,7 @@ KINDS: dict[str, dict[str, Any]] = {
 }  # fmt: skip
 PHOTOS = """
 update_option('woocommerce_default_country', 'DE:DE-BE');
+wc_set_hooked_blocks_version();  // as when a block theme is activated: its header gets the mini-cart
 $ids = [];
 $photos = glob(WC_ABSPATH . 'assets/images/pattern-placeholders/*.jpg');
 foreach (array_filter($photos, fn($file) => filesize($file) > 100000) as $photo) {

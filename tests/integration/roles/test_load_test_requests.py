@@ -18,7 +18,7 @@ from thems_jobs.resources import find_resource
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.woocommerce]
 OPEN = """
-WC_Install::newly_installed();  // it adds the mini-cart to a block theme's header
+wc_set_hooked_blocks_version();  // as when a block theme is activated: its header gets the mini-cart
 $settings = ['coming_soon' => 'no', 'cod_settings' => ['enabled' => 'yes'], 'default_country' => 'DE:DE-BE'];
 foreach ($settings as $name => $value) update_option("woocommerce_$name", $value);
 $size = new WC_Product_Attribute();
@@ -53,6 +53,7 @@ KINDS = {
 def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LoopbackShop]:
     """A shop without a page cache, so that Apache sees all of the browser's requests."""
     with loopback_shop(tmp_path_factory.mktemp("shop"), balancer_cache_host="") as shop:
+        shop.wear("twentytwentyfive")
         shop.php(OPEN)
         install_recorder(shop.release)
         yield shop

@@ -21,7 +21,7 @@ MINI_CART = {"Content-Type": "application/json", "Cache-Control": "no-cache", "R
 ADDRESS = {"first_name": "Ada", "last_name": "L", "address_1": "Street 1", "city": "Town", "email": "ada@example.com"}
 POSTCODES = {"DE": "10115", "PL": "00-001"}
 OPEN = """
-WC_Install::newly_installed();  // it adds the mini-cart to a block theme's header
+wc_set_hooked_blocks_version();  // as when a block theme is activated: its header gets the mini-cart
 $settings = [
     'coming_soon' => 'no', 'cod_settings' => ['enabled' => 'yes'], 'default_country' => 'DE:DE-BE',
     'calc_taxes' => 'yes', 'default_customer_address' => 'base', 'tax_display_shop' => 'incl',
@@ -177,7 +177,8 @@ def test_browsing_needs_no_php_before_or_after_an_order(shop: LoopbackShop, them
             shop.php("do_action('thems_purge_page_cache');")
             with open_browser() as page:
                 browse(page, urls * 2)
-        take_php_requests(shop.release)
+        rendered = [one.url for one in take_php_requests(shop.release)]
+        assert [url for url in rendered if url.endswith((CART, "get_refreshed_fragments"))], "there is no mini-cart"
         with open_browser() as page:
             browse(page, urls)
             assert take_php_requests(shop.release) == []
