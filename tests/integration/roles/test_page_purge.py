@@ -96,6 +96,7 @@ def test_changes_of_content_menus_and_settings_purge_the_page(shop: LoopbackShop
         ("update_option('blogname', 'New name');", "New name"),
         (f"wp_insert_comment(['comment_post_ID' => {ids[1]}, 'comment_content' => 'New words']);", "New words"),
         ("wp_update_term(1, 'category', ['name' => 'New category']);", "New category"),
+        ("wp_update_user(['ID' => 1, 'display_name' => 'New author']);", "New author"),
         (f"wp_update_post(['ID' => {ids[1]}, 'post_content' => 'New text']);", "New text"),
     ):
         shop.php(change)
@@ -103,6 +104,16 @@ def test_changes_of_content_menus_and_settings_purge_the_page(shop: LoopbackShop
     assert not {"X-Cache-Tags", "X-Accel-Expires"} & {*shop.ask("/news/").headers}
     shop.php(f"wp_trash_post({ids[1]});")
     eventually(lambda: shop.ask("/news/").status_code == 404, "the deleted post is still served", within_s=8)
+
+
+def test_a_404_page_is_cached_unless_a_plugin_forbids_it(shop: LoopbackShop) -> None:
+    await_text(shop, "/launch/", "</html>")
+    assert shop.ask("/launch/").status_code == 404
+    shop.php("wp_insert_post(['post_status' => 'publish', 'post_title' => 'Launch', 'post_content' => 'Out now']);")
+    await_text(shop, "/launch/", "Out now")
+    for hook in ("init", "wp_footer"):
+        with run_plugin(shop, f"private-{hook}", f"add_action('{hook}', 'nocache_headers');"):
+            assert [shop.ask(f"/missing-{hook}/").headers.get("X-Cache-Status") for _ in range(2)] == [None, None]
 
 
 def test_a_page_outlasts_the_short_ttl_and_changes_that_it_does_not_show(shop: LoopbackShop) -> None:

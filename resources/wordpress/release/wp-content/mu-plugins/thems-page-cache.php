@@ -90,6 +90,14 @@ if (IS_FILL) {
         require __DIR__ . '/thems-page-cache/tags.php';
     }
 
+    // WordPress forbids caching any 404 page, so a dead link would be rendered twice: for the cache and for the visitor.
+    add_filter('pre_handle_404', static function (mixed $is_handled): mixed {
+        preg_grep('/^cache-control:/i', headers_list()) || add_action('wp', static function (): void {
+            is_404() && array_map('header_remove', ['Cache-Control', 'Expires']);
+        }, PHP_INT_MIN);
+        return $is_handled;
+    }, PHP_INT_MAX);
+
     add_action('wc_ajax_get_refreshed_fragments', static function (): void {
         Response::share_empty_cart();
         add_filter('nocache_headers', '__return_empty_array', PHP_INT_MAX);  // wp_die() sends them again

@@ -142,6 +142,9 @@ array_map(static fn(string $hook) => add_action($hook, static function (mixed $i
 add_action('wp_update_comment_count', static fn(mixed $id, mixed $now, mixed $before) => $now == $before || purge_post((int) $id), 10, 3);
 add_action('edit_comment', static fn(mixed $id) => purge_post((int) get_comment($id)?->comment_post_ID));
 
+// Authors. A customer's profile changes with each order.
+add_action('profile_update', static fn(mixed $id) => count_user_posts((int) $id, 'post', true) && Pending::add('all'));
+
 array_map(static fn(string $hook) => add_action($hook, static fn(mixed $_, mixed $__, mixed $taxonomy) =>
     (is_taxonomy_viewable($taxonomy) || preg_match('/^(pa_|nav_menu$)/', $taxonomy)) && Pending::add('all'), 10, 3), ['saved_term', 'delete_term']);
 array_map(static fn(string $hook) => add_action($hook, static fn() => Pending::add('all')), [
