@@ -11,8 +11,11 @@ import sys
 from pathlib import Path
 from typing import Any
 
+import requests
+
 from tests.support.loopback_shop import LoopbackShop, loopback_shop
 from tests.support.ports import free_port
+from tests.support.waiting import eventually
 
 KINDS: dict[str, dict[str, Any]] = {
     "default": {"balancer_cache_ttl_s": 14400}, "uncached": {"balancer_cache_host": ""},
@@ -72,7 +75,9 @@ def start_single_server(home: Path, port: int) -> subprocess.Popen[bytes]:
     (config := home / "single.conf").write_text(
         SINGLE_SERVER.format(user="root", home=home, port=port, temporary=temporary)
     )
-    return subprocess.Popen(["nginx", "-c", config, "-e", "stderr", "-g", "daemon off;"])
+    nginx = subprocess.Popen(["nginx", "-c", config, "-e", "stderr", "-g", "daemon off;"])
+    eventually(lambda: requests.get(f"http://127.0.0.1:{port}/favicon.ico", timeout=10).ok, "nginx is down", 30)
+    return nginx
 
 
 def main(home: Path, kind: str) -> None:

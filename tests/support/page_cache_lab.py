@@ -61,7 +61,8 @@ class Web:
                 if location:
                     self.send_header("Location", location)
                 if self.path.startswith("/tagged/"):  # as thems-page-cache.php does
-                    self.send_header("X-Cache-Tags", f"{len(web.purges or ())} a {self.path.split('/')[2]}")
+                    position = len(web.purges or ())
+                    self.send_header("X-Cache-Tags", f"{time.time():.0f} {position} a {self.path.split('/')[2]}")
                     self.send_header("X-Accel-Expires", f"@{int(time.time()) + 3600}")
                 if "/prices/" in self.path:
                     self.send_header("Vary", "Accept-Encoding, Accept-Language")

@@ -1,9 +1,9 @@
 """Follow WordPress' purge log, and delete the pages that it names from nginx's cache: `thems-purge FOLDER URL`.
 
 Each change in WordPress appends its tags to the log, at the next position. Each page has the header
-`X-Cache-Tags: POSITION RELEASE TAG…`, with the position at which its rendering began. A page is outdated if one of its
-tags is in the log after that position, or if no web server runs its release. That holds whenever the page arrives and
-however long this VM was away, so no purge is lost. While the log cannot be read, pages stay for the outage.
+`X-Cache-Tags: TIME POSITION RELEASE TAG…`, with the Unix time and the position at which its rendering began. A page is
+outdated if one of its tags is in the log after that position, or if no web server runs its release. That holds whenever
+the page arrives and however long this VM was away, so no purge is lost. Pages stay while the shop and its log are down.
 
 URL responds with {"release": name, "entries": [[position, ID, "TAG TAG"], …]}: the entries from `?since=POSITION` on,
 or else the last one. See purge-log.php in the role `web`.
@@ -30,17 +30,18 @@ UNTAGGED_S = 600  # an edge serves an expired page once, however old it is
 BLIND_S = 10  # the TTL while the shop renders pages, but its log cannot be read
 MAX_ENTRIES = 200  # in one response
 HEADER_BYTES = 32768  # nginx's proxy_buffer_size
-TAGS = re.compile(rb"\r\nx-cache-tags: (\d+) (\S+) ([^\r]*)", re.IGNORECASE)
+TAGS = re.compile(rb"\r\nx-cache-tags: (\d+) (\d+) (\S+) ([^\r]*)", re.IGNORECASE)
 ALL, ANY = "all", "any"  # every page has the first tag, and every entry the second
 
 Entry = tuple[int, str, str]
 
 
 class Page(NamedTuple):
-    """A file in nginx's cache. `stored_at` is Unix time. `release` is "" if WordPress has not tagged it."""
+    """A file in nginx's cache. Times are Unix time. `release` is "" if WordPress has not tagged it."""
 
     inode: int
     stored_at: float
+    rendered_at: int = 0
     position: int = 0
     release: str = ""
     tags: tuple[str, ...] = ()
@@ -128,8 +129,8 @@ def read_page(path: Path, inode: int) -> Page:
     with path.open("rb") as file:
         stored_at, start = os.fstat(file.fileno()).st_mtime, file.read(HEADER_BYTES)
     if found := TAGS.search(start.partition(b"\nKEY: ")[2].partition(b"\r\n\r\n")[0]):
-        release, *tags = map(sys.intern, b" ".join(found.group(2, 3)).decode(errors="replace").split())
-        return Page(inode, stored_at, int(found[1]), release, (ALL, *tags))
+        release, *tags = map(sys.intern, b" ".join(found.group(3, 4)).decode(errors="replace").split())
+        return Page(inode, stored_at, int(found[1]), int(found[2]), release, (ALL, *tags))
     return Page(inode, stored_at)
 
 
@@ -175,9 +176,9 @@ class Follower:
         return POLL_S
 
     def limit_staleness(self, now: float, error: OSError) -> None:
-        """Fall back to a short TTL if new pages show that this is no outage of the shop."""
+        """Fall back to a short TTL if the shop still renders pages. A copy from another cache does not show that."""
         since = max(self.failing_since + BLIND_S, now - BLIND_S)
-        if any(page.tags and page.stored_at > since for page in self.cache.pages.values()):
+        if any(page.rendered_at > since for page in self.cache.pages.values()):
             self.cache.expire(now - BLIND_S, tagged=True)
             if not self.is_reported:
                 log_error(f"cannot read the purge log, so pages are cached for only {BLIND_S} s: {error}")

@@ -11,11 +11,11 @@ from thems_vm.balancer.purge_log import BLIND_S, RELEASE_POLLS, Cache, Follower
 NOW = 1_800_000_000.0
 
 
-def store(cache: Cache, name: str, tags: str, age_s: float = 5) -> None:
+def store(cache: Cache, name: str, tags: str, age_s: float = 5, age_at_peer_s: float = 0) -> None:
     """Add a page as nginx does, and scan. Its body imitates the header."""
-    header = f"\r\nX-Cache-Tags: {tags}" if tags else ""
+    header = f"\r\nX-Cache-Tags: {NOW - age_s - age_at_peer_s:.0f} {tags}" if tags else ""
     (file := cache.folder / f"{name}.01").write_text(
-        f"\5\0\nKEY: /{name}/\nHTTP/1.1 200 OK{header}\r\n\r\n\r\nX-Cache-Tags: 1 a p1"
+        f"\5\0\nKEY: /{name}/\nHTTP/1.1 200 OK{header}\r\n\r\n\r\nX-Cache-Tags: 1 1 a p1"
     )
     os.utime(file, (NOW - age_s, NOW - age_s))
     file.replace(cache.folder / name)
@@ -78,10 +78,11 @@ def test_without_the_log_pages_stay_in_an_outage_but_not_while_the_shop_works(
     follower = Follower(cache, f"http://127.0.0.1:{free_port()}/")
     store(cache, "old", "5 a p1", age_s=900)
     follower.poll(NOW - 3 * BLIND_S)
+    store(cache, "copied", "5 a p3", age_s=1, age_at_peer_s=900)
     follower.poll(NOW)
-    assert (list_kept(cache), capsys.readouterr().err) == (["old"], "")
+    assert (list_kept(cache), capsys.readouterr().err) == (["copied", "old"], "")
     store(cache, "new", "5 a p2", age_s=1)
     follower.poll(NOW)
     follower.poll(NOW)
-    assert list_kept(cache) == ["new"]
+    assert list_kept(cache) == ["copied", "new"]
     assert capsys.readouterr().err.count("cannot read the purge log") == 1

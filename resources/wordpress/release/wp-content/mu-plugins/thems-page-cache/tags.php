@@ -44,7 +44,8 @@ const MAX_HEADER_BYTES = 8000;  // HAProxy passes 16 kB of headers
         $named = array_filter(array_keys($options), static fn(string $name): bool => !is_internal_option($name));
         $all = [...find_list_tags(), ...array_keys($tags), ...array_map(static fn(string $name) => hash_tag('o', $name), $named)];
         $header = implode(' ', $all);
-        header("X-Cache-Tags: $position " . basename(realpath(ABSPATH)) . ' ' . (strlen($header) > MAX_HEADER_BYTES ? 'any' : $header));
+        $origin = "{$_SERVER['REQUEST_TIME']} $position " . basename(realpath(ABSPATH));
+        header("X-Cache-Tags: $origin " . (strlen($header) > MAX_HEADER_BYTES ? 'any' : $header));
         // A point in time, because the caches fill each other. 404 pages keep the short TTL, or bots would fill the cache.
         http_response_code() === 404 || preg_grep('/^x-accel-expires:/i', headers_list()) || header('X-Accel-Expires: @' . (time() + $ttl_s));
     }, PHP_INT_MIN);
