@@ -19,7 +19,7 @@ KILLED, FROZEN, CUT_OFF, DISK_FULL = "killed", "frozen", "cut-off", "disk-full"
 # By tier of the lab. Services that the platform under test does not have are skipped.
 SERVICES = {
     "web": ("shop-php@*", "apache2", "php*-fpm", "haproxy", "thems-uploads", "thems-ship", "zabbix-agent2"),
-    "balancer": ("haproxy", "nginx", "keepalived"),
+    "balancer": ("haproxy", "nginx", "keepalived", "thems-purge"),
     "proxy": ("haproxy", "proxysql", "keepalived"),
     "db": ("mariadb", "mysql", "clustercheck"),
     "monitor": ("victoria-logs", "haproxy", "mariadb", "zabbix-server", "thems-alerts"),

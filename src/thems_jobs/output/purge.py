@@ -43,7 +43,7 @@ def render_results(results: Sequence[PurgeResult]) -> RenderableType:
             for result in remaining
         ]
     ending = {
-        ExitCode.OK: "Purged: it is no longer served. Browsers may keep it cached for a week.",
+        ExitCode.OK: "Purged: it is no longer served. Browsers may keep a file cached for a week.",
         ExitCode.DEGRADED: "Purged, but WordPress generated it again. To remove a page, delete it in WordPress first.",
         ExitCode.HALTED: "Not purged everywhere yet. Run the same command again.",
     }

@@ -188,6 +188,9 @@ def test_pages_are_refreshed_and_served_stale_during_an_outage(fronts: list[Fron
     before = first.ask("/scarfs/").text
     eventually(lambda: first.ask("/scarfs/").text != before, "the page was never refreshed", 5 * NEW_S)
     shown = first.ask("/scarfs/").text
+    cart = "/wp-json/wc/store/v1/cart"
+    mini_cart = {"Content-Type": "application/json", "Cache-Control": "no-cache", "Referer": first.url}
+    first.ask(cart, **mini_cart)
     web.status = 500  # its database is down
     time.sleep(3 * NEW_S)
     assert first.ask("/scarfs/").status_code == 200
@@ -195,6 +198,7 @@ def test_pages_are_refreshed_and_served_stale_during_an_outage(fronts: list[Fron
     web.server.server_close()
     time.sleep(8)  # until every health check has failed
     assert first.ask("/scarfs/").status_code == 200
+    assert (first.ask(cart, **mini_cart).status_code, first.ask(cart).status_code) == (200, 503)
     first.stop()  # the VIP fails over to a load balancer that has had no client traffic
     path, number, *_ = second.ask("/scarfs/").text.split()
     assert path == "/scarfs/"
