@@ -26,7 +26,8 @@ FILE_SYSTEMS = "^(ext[234]|xfs|btrfs|zfs|f2fs|overlay)$"  # lab VMs have an over
 FULL_PERCENT, LOW_PERCENT, HYSTERESIS_PERCENT = round(100 * MIN_FREE_RATIO), 15, 2  # of free space
 # Services that no customer's request passes. A restart of one of them wakes nobody.
 BACKGROUND_UNITS = (
-    "^(ssh|rsyslog|victoria-logs|zabbix-[a-z0-9]+|thems-(alerts|busy|heal|logs|ship|shop-check|watch|zabbix-[a-z]+))[.]"
+    "^(ssh|rsyslog|victoria-logs|zabbix-[a-z0-9]+"
+    "|thems-(alerts|busy|heal|logs|purge|ship|shop-check|watch|zabbix-[a-z]+))[.]"
 )
 # JavaScript that turns a check's output into lines that begin with a unit.
 DOWN_LINES, HEAL_LINES = "value.split(' ')", "value.split('\\n')"
