@@ -9,6 +9,7 @@ import pytest
 import yaml
 
 from tests.support.balancer_lab import ROLES
+from thems_jobs.core.monitoring.triggers import BACKGROUND_UNITS
 from thems_vm.system import heal
 from thems_vm.system.heal import GREETINGS, Patient, Sample, Settings, load_services
 
@@ -143,3 +144,11 @@ def test_every_service_has_a_probe_of_a_known_kind() -> None:
     }  # fmt: skip
     kinds = {one["probe"].partition(":")[0] for one in services if "probe" in one}
     assert kinds == {*GREETINGS, "http", "https", "run", "stat", "cpu"}
+
+
+def test_only_these_of_our_own_services_ring_when_they_are_restarted() -> None:
+    services = [one for file in ROLES.glob("*/tasks/*.yml") for one in list_services(yaml.safe_load(file.read_text()))]
+    own = {one["unit"] for one in services if re.fullmatch(r"thems-.+\.service", one["unit"])}
+    assert {unit.removesuffix(".service") for unit in own if not re.match(BACKGROUND_UNITS, unit)} == {
+        "thems-balancer-watch", "thems-binlog", "thems-home", "thems-proxysql-watch", "thems-uploads",
+    }  # fmt: skip
