@@ -156,7 +156,8 @@ class Uploads(Operations):  # type: ignore[misc]
         return 0
 
     def is_new_size(self, key: str) -> bool:
-        return any(size[1] for size in SIZE.finditer(key)) and self.buckets.find_listing(key) is not None
+        is_size = any(size[1] or size[3] for size in SIZE.finditer(key))
+        return is_size and self.buckets.find_listing(key) is not None
 
     def fsync(self, path: str, _data_only: int, fi: Any) -> int:
         return self.flush(path, fi)

@@ -8,7 +8,7 @@ from contextlib import suppress
 # The PHP request that has reserved the name hat.jpg lists the virtual directory `.prefix=hat`. That one listing then
 # answers all its lookups of the image and its sizes, until it removes the virtual directory.
 BY_PREFIX = re.compile(r"(.+/)\.prefix=([^/]+)")
-SIZE = re.compile(r"(-(\d+x\d+|scaled|rotated))*\.\w+")  # what follows the prefix
+SIZE = re.compile(r"(-(\d+x\d+|scaled|rotated))*\.\w+(\.webp)?")  # what follows the prefix
 YEAR = re.compile(r"(19|20)\d\d(/|$)")
 # Directories that WordPress creates before the first upload of a month. They always appear to exist: of two concurrent
 # first uploads, WordPress would reject the one whose mkdir comes second.
