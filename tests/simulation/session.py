@@ -440,6 +440,10 @@ class WebOfRun:
     def connect(self, name: str, address: str, _port: int) -> None:
         self._read(name, address)
 
+    def fetch_cache_status(self, name: str, address: str, _port: int, _site: str, _encrypted: bool) -> str:
+        self._read(name, address)
+        return "MISS"
+
     def store_cart(self, name: str, address: str, _port: int, _site: str) -> None:
         self._session.read(lambda: self._machines.work(name, address))
 
