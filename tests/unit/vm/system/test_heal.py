@@ -125,8 +125,12 @@ def list_services(tree: Any) -> Iterator[dict[str, Any]]:
         yield from list_services(branch)
 
 
+def read_role_services() -> list[dict[str, Any]]:
+    return [one for file in ROLES.glob("*/tasks/*.yml") for one in list_services(yaml.safe_load(file.read_text()))]
+
+
 def test_a_service_that_our_own_tools_kill_is_not_reported_as_crashed() -> None:
-    services = [one for file in ROLES.glob("*/tasks/*.yml") for one in list_services(yaml.safe_load(file.read_text()))]
+    services = read_role_services()
     scripts = "".join(file.read_text() for file in ROLES.glob("*/files/*.sh"))
     killed = set(re.findall(r"--signal=KILL (\S+)", scripts))
     assert killed
@@ -134,7 +138,7 @@ def test_a_service_that_our_own_tools_kill_is_not_reported_as_crashed() -> None:
 
 
 def test_every_service_has_a_probe_of_a_known_kind() -> None:
-    services = [one for file in ROLES.glob("*/tasks/*.yml") for one in list_services(yaml.safe_load(file.read_text()))]
+    services = read_role_services()
     assert {one["unit"] for one in services if one["unit"].endswith(".service") and "probe" not in one} == {
         "ssh.service", "rsyslog.service",  # idle for hours, and a probe would fill the log: only a freeze is noticed
         "thems-heal.service",  # systemd's watchdog
@@ -147,7 +151,7 @@ def test_every_service_has_a_probe_of_a_known_kind() -> None:
 
 
 def test_only_these_of_our_own_services_ring_when_they_are_restarted() -> None:
-    services = [one for file in ROLES.glob("*/tasks/*.yml") for one in list_services(yaml.safe_load(file.read_text()))]
+    services = read_role_services()
     own = {one["unit"] for one in services if re.fullmatch(r"thems-.+\.service", one["unit"])}
     assert {unit.removesuffix(".service") for unit in own if not re.match(BACKGROUND_UNITS, unit)} == {
         "thems-balancer-watch", "thems-binlog", "thems-home", "thems-proxysql-watch", "thems-uploads",
