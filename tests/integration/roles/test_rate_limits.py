@@ -83,12 +83,14 @@ def balancer(tmp_path_factory: pytest.TempPathFactory, web: WebMachine) -> Itera
 def await_requests(balancer: BalancerLab, expected: int) -> None:
     """Wait until this many requests are at the web server or in its queue."""
 
-    def count_requests() -> int:
+    def has_all() -> bool:
         page = requests.get(f"http://{balancer.address}:{balancer.health_port}/;csv", timeout=30).text
         rows = {(row["# pxname"], row["svname"]): row for row in csv.DictReader(page.splitlines())}
-        return int(rows["web", "web-1"]["scur"]) + int(rows["web", "BACKEND"]["qcur"])
+        count = int(rows["web", "web-1"]["scur"]) + int(rows["web", "BACKEND"]["qcur"])
+        assert count == expected, f"it has {count}"
+        return True
 
-    eventually(lambda: count_requests() == expected, f"the web server does not have {expected} requests", within_s=20)
+    eventually(has_all, f"the web server does not have {expected} requests", within_s=20)
 
 
 def test_password_guessing_is_rate_limited(balancer: BalancerLab) -> None:
@@ -402,13 +404,13 @@ def test_after_an_overload_visitors_are_admitted_in_order_of_arrival(balancer: B
 def test_the_waiting_room_submits_a_browser_s_form_on_admission(
     balancer: BalancerLab, web: WebMachine, encoding: str
 ) -> None:
-    form = f"""<form method=post action=/hat/ accept-charset=utf-8 enctype={encoding}>
+    # The browser requests nothing before the click. A request for the page or its favicon would join the crowd.
+    form = f"""<meta charset=utf-8><link rel=icon href=data:,><form method=post action=/hat/ enctype={encoding}>
         <input name=submit value='Żółć "%s"'><input type=file name=logo><button name=add-to-cart value=7>Add</button>"""
     with open_browser() as page:
-        page.goto(f"http://127.0.0.1:{balancer.port}/hat/")
         page.set_default_timeout(30_000)
-        page.context.clear_cookies()
-        page.set_content(form)
+        page.route("**/form/", lambda route: route.fulfill(body=form, content_type="text/html"))
+        page.goto(f"http://127.0.0.1:{balancer.port}/form/")
         with occupied(balancer, web, CROWD):
             page.get_by_role("button", name="Add").click()
             page.get_by_text("Your item will be added to your cart then.").wait_for()
