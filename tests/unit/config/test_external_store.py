@@ -101,8 +101,9 @@ def test_load_balancers_and_web_servers_agree_on_the_host(tmp_path, endpoint, se
     assert uploads["endpoint"] == f"http://{platform.balancing.vip}:{found['balancer_uploads_port']}"
 
 
-@pytest.mark.parametrize(("memory_mib", "cache_mib"), [(256, 32), (1024, 256)])
-def test_two_media_caches_fit_into_the_ram_during_a_reload(tmp_path, memory_mib, cache_mib):
+@pytest.mark.parametrize(("memory_mib", "cache_mib"), [(256, 8), (1024, 192)])
+def test_the_media_caches_of_two_reloads_fit_into_the_ram(tmp_path, memory_mib, cache_mib):
+    """With 32 of 256 MiB, the OOM killer ended HAProxy in the reload that turned the page cache on."""
     platform = load(tmp_path, with_external_store(ENDPOINT))
     name = platform.balancing.balancer_tier
     platform = replace(platform, tiers={**platform.tiers, name: replace(platform.tiers[name], memory_mib=memory_mib)})

@@ -33,7 +33,7 @@ from thems_jobs.ops.roles import vrrp
 from thems_jobs.ops.roles.stopped_vms import split_stopped
 
 LARGEST_CACHE_MIB = 4095  # the limit of HAProxy's `total-max-size`
-RESERVED_MIB = 192  # for the system and for Ansible, which reloads HAProxy
+RESERVED_MIB = 256  # for the system, the page cache's services, and Ansible, which reloads HAProxy
 CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")  # never a key in the same file
 
 
@@ -119,8 +119,11 @@ def _media_cache(platform: Platform, tier: Tier) -> dict[str, Any]:
 
 
 def _size_media_cache_mib(memory_mib: int) -> int:
-    """Return a quarter of the RAM, or less on a small VM: during a reload, the old and the new cache both exist."""
-    return max(8, min(memory_mib // 4, (memory_mib - RESERVED_MIB) // 2, LARGEST_CACHE_MIB))
+    """Return a quarter of the free RAM. HAProxy allocates all of it at each reload, and old workers keep theirs.
+
+    One run may reload twice, for the configuration and the certificate. Then three caches exist.
+    """
+    return max(8, min((memory_mib - RESERVED_MIB) // 4, LARGEST_CACHE_MIB))
 
 
 def _store_servers(platform: Platform) -> dict[str, Any]:
