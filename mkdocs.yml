@@ -27,6 +27,7 @@ nav:
       - tutorials/object-store.md
       - tutorials/monitoring.md
   - How-to guides:
+      - how-to/readiness.md
       - how-to/daily-tasks.md
       - how-to/scale-for-events.md
       - how-to/autoscaling.md

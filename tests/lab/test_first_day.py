@@ -92,7 +92,7 @@ def test_two_commands_lead_from_an_empty_cluster_to_a_paid_order(opened: OpenSho
     assert opened.init_said.endswith("Next step: thems-jobs up\n")
     assert said.count(" in all") == 1, "one plan"
     assert f"  thems-jobs jobs-sync apply\nThe shop is open: {terminal.layout.shop} (" in said
-    assert re.search(r"There is no backup in \S+ yet: run thems-jobs backup", said)
+    assert re.search(r"There is no backup in \S+ yet. Run: thems-jobs backup", said)
     buy_and_pay(terminal.layout.shop, opened.payu)
     eventually(lambda: " is paid" in terminal.run("thems-jobs lab mail"), "no email on the payment", 90)
 

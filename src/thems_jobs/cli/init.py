@@ -147,14 +147,16 @@ def _finish(draft: "Draft") -> None:
     """Check the new setup with the jobs' own token, print what is not in order and what comes next, and exit."""
     from thems_jobs.core.checks import Result, has_passed
     from thems_jobs.jobs.doctor import run_checks
+    from thems_jobs.jobs.readiness import add_readiness
     from thems_jobs.ops.init.steps import format_path
     from thems_jobs.output import first_day, terminal
 
     platform, console = draft.platform, errors.create_console(sys.stdout)
     with prompts.show_progress("Running doctor"), execute.connect(platform) as (clients, _):
         checks = run_checks(platform, draft.path.resolve().parent, clients.proxmox, clients)
+        checks = add_readiness(platform, clients, checks)
     if draft.path in draft.files:
         secrets = format_path(Path(platform.ssh.key_file).parent)
         console.print(terminal.make_text("\n".join(["", *first_day.describe_setup(platform, secrets)])))
-    console.print(terminal.render_checks(checks, hidden=(Result.OK, Result.NEXT_STEP)))
+    console.print(terminal.render_checks(checks, hidden=(Result.OK, Result.NEXT_STEP, Result.WAIVED)))
     raise typer.Exit(errors.OK if has_passed(checks) else errors.DEGRADED)

@@ -36,11 +36,13 @@ def status(invocation: Invocation) -> None:
     """
     from thems_jobs.clock import run_detached
     from thems_jobs.core.outcome import ExitCode
+    from thems_jobs.core.readiness import check_readiness
     from thems_jobs.core.roles.balancer import list_page_cache_warnings
     from thems_jobs.core.roles.database.proxysql_version import list_proxysql_warnings
     from thems_jobs.core.shop.backlog import EMPTY_BACKLOG
     from thems_jobs.jobs import provision as job
     from thems_jobs.jobs.jobs_sync import list_token_warnings
+    from thems_jobs.jobs.readiness import fetch_proof
     from thems_jobs.jobs.store_replicate import fetch_sync_marker
     from thems_jobs.jobs.wordpress_update import list_vulnerability_warnings
     from thems_jobs.ops.binlog_archive import observe_archive
@@ -64,6 +66,7 @@ def status(invocation: Invocation) -> None:
             lambda: fetch_security_updates(clients, facts),
             lambda: fetch_backlog(clients, facts) or EMPTY_BACKLOG,
             lambda: fetch_sync_marker(platform),
+            lambda: check_readiness(platform, fetch_proof(platform, clients) if facts.machines else None),
             lambda: list_disk_warnings(platform, clients, facts),
             lambda: find_shipping_problems(platform, clients, facts),
             lambda: list_template_stamp_warnings(platform, clients.proxmox.fetch_resources(), clients.proxmox),
@@ -74,10 +77,11 @@ def status(invocation: Invocation) -> None:
         if health and not invocation.as_json:  # at once: the rest is slow during an outage
             errors.create_console(sys.stdout).print(output.render_health(health), soft_wrap=True)
         with _spin("Checking backups, updates, disks and logs"):
-            facts, updates, backlog, replica, *found = details.result()
+            facts, updates, backlog, replica, readiness, *found = details.result()
     warnings = [*chain(*found), *list_store_warnings(platform, facts), *list_page_cache_warnings(facts)]
     warnings += list_token_warnings(os.environ, facts.at) + list_proxysql_warnings(facts)
-    state = (platform, facts, plan, updates, list_vulnerability_warnings(platform), backlog, warnings, replica, health)
+    vulnerabilities = list_vulnerability_warnings(platform)
+    state = (platform, facts, plan, updates, vulnerabilities, backlog, warnings, replica, health, readiness)
     if invocation.as_json:
         print(json.dumps(output.build_status_json(*state), indent=2))
     else:
@@ -93,15 +97,16 @@ def _spin(text: str) -> AbstractContextManager[None]:
 @app.command()
 @add_shared_options("platform_file", "as_json")
 def doctor(invocation: Invocation) -> None:
-    """Check access, privileges and prerequisites."""
+    """Check access, prerequisites and readiness."""
     from thems_jobs.core.checks import has_passed
     from thems_jobs.jobs.doctor import run_checks
+    from thems_jobs.jobs.readiness import add_readiness
     from thems_jobs.output import terminal
 
     platform = execute.load_platform(invocation)
     base = (invocation.platform_file or DEFAULT_PLATFORM).resolve().parent
     with execute.connect(platform) as (clients, _):
-        checks = run_checks(platform, base, clients.proxmox, clients)
+        checks = add_readiness(platform, clients, run_checks(platform, base, clients.proxmox, clients))
     if invocation.as_json:
         print(json.dumps(terminal.build_checks_json(checks), indent=2))
     else:

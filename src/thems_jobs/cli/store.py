@@ -18,7 +18,7 @@ app = typer.Typer(rich_markup_mode=None)
 def store_replicate(
     invocation: Invocation,
     incremental: Annotated[
-        bool, typer.Option("--incremental", help="Copy only this month's new objects; compare all nightly (for cron).")
+        bool, typer.Option("--incremental", help="Copy only new objects; compare all nightly (for cron).")
     ] = False,
     loop_minutes: Annotated[int, typer.Option(min=0, max=60, help="Repeat every minute for this long (for cron).")] = 0,
     max_delete: Annotated[

@@ -177,6 +177,8 @@ def _conclude(vms: "Job", done: "dict[str, Outcome]", clients: "Clients", end: "
     """Set up monitoring and check the shop, unless a stage has failed. Return the final outcome."""
     from thems_jobs.clock import Stopped, call_interruptibly
     from thems_jobs.core.outcome import ExitCode, build_machine_rows
+    from thems_jobs.core.readiness import check_readiness
+    from thems_jobs.jobs.readiness import fetch_proof
     from thems_jobs.output.first_day import describe_end
     from thems_jobs.run import runner
 
@@ -185,6 +187,7 @@ def _conclude(vms: "Job", done: "dict[str, Outcome]", clients: "Clients", end: "
     try:
         plan, facts = call_interruptibly(clients.clock, partial(runner.preview, vms))
         problems = call_interruptibly(clients.clock, partial(_check_monitoring_and_shop, vms.platform, clients, facts))
+        proof = call_interruptibly(clients.clock, partial(fetch_proof, vms.platform, clients))
     except Stopped:
         return end(ExitCode.ABORTED, "Aborted on request. Run the same command again to continue.")
     except ThemsError as error:
@@ -192,7 +195,8 @@ def _conclude(vms: "Job", done: "dict[str, Outcome]", clients: "Clients", end: "
     refusals = done[CERTIFICATE].refusals if CERTIFICATE in done else ()
     later = [text for name, one in done.items() if name not in (vms.name, CERTIFICATE) for text in one.warnings]
     warnings = tuple(dict.fromkeys((*later, *plan.warnings, *problems)))
-    *advice, message = describe_end(vms.platform, facts, has_certificate=not refusals, is_open=not problems)
+    readiness = check_readiness(vms.platform, proof)
+    *advice, message = describe_end(vms.platform, facts, readiness, has_certificate=not refusals, is_open=not problems)
     code = ExitCode.DEGRADED if warnings or refusals else ExitCode.OK
     after = build_machine_rows(facts)
     outcome = end(code, message, advice=tuple(advice), warnings=warnings, refusals=refusals, after=after)

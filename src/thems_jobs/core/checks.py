@@ -17,6 +17,8 @@ class Result(StrEnum):
     WARNING = "warning"
     NEXT_STEP = "next step"  # it has not been built yet
     UNKNOWN = "unknown"  # it cannot be asked, which says nothing about whether it exists
+    NOT_CONFIGURED = "not configured"
+    WAIVED = "waived"  # the platform file accepts this gap
 
 
 @dataclass(frozen=True)

@@ -22,6 +22,7 @@ ERRORS = f'({ERROR_LEVEL_FILTER} or status:>=500 !agent:="{SHOP_CHECK}" !mainten
 DISTINCT_REQUESTS = '| format "<ip> <path> <agent> <ajax>" as id | hash(id) as id | uniq by (_time, id, ms, server)'
 BY_TIMER = "Started by timer"  # Jenkins' build cause for scheduled runs
 QUIET = "quiet"  # log field that marks scheduled runs with nothing to do
+SKIPPED = "skipped"  # log field that marks scheduled runs which yielded to another run
 CAUSE_S = 10.0  # context shown before an error
 # Excludes entries that explain no error: access logs, and thems-jobs' own SSH and Ansible activity.
 NOISE_FILTER = 'app!~"request|sudo|sshd.*|systemd-logind|ansible-.*"'

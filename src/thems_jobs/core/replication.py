@@ -18,6 +18,7 @@ from thems_jobs.errors import Refused
 
 METADATA_PREFIX = "thems-copy/"  # key prefix of thems-jobs' own objects, which are never replicated
 SYNC_MARKER_KEY = f"{METADATA_PREFIX}whole.json"  # time and object counts of the last full sync
+SYNCED_KEY = f"{METADATA_PREFIX}synced"  # in the site's own object storage: when the last complete pass began
 # Two sites may have the same platform file and secrets, so a site's ID is kept with its data.
 SITE_KEY = f"{METADATA_PREFIX}site"  # in the site's own object storage: its random ID
 WRITER_KEY = f"{METADATA_PREFIX}writer.json"  # in each bucket of the replica: the only site that may change it
@@ -25,6 +26,8 @@ METADATA_BACKUP_PREFIX = f"{METADATA_PREFIX}names/"  # object metadata backups; 
 DELETE_LIMIT_DIVISOR, DELETE_LIMIT_MIN = 20, 3  # 5 % of a bucket, or 3 objects, may be deleted without confirmation
 MAX_FAILURES_LISTED = 5  # distinct failures; most are alike
 DOWNLOADS_PREFIX = "woocommerce_uploads/"  # downloadable products, also stored by month
+MAX_LAG_S = 600.0  # a pass begins every minute; this allows for a late build and the nightly full sync
+CLOCK_MARGIN_S = 3600.0  # an object's time is by the store's clock, and may be the start of its upload
 FULL_SYNC_HOUR = 2  # the daily full sync is due from this hour, in the platform's time zone
 
 
@@ -105,9 +108,6 @@ class SyncMarker:
     def whole(self) -> bool:
         """Whether the replica was in sync."""
         return self.there == self.objects
-
-    def __str__(self) -> str:
-        return f"{'in sync' if self.whole else 'out of sync'}: {self.there:,} of {self.objects:,}"
 
 
 def build_sync_marker(results: Iterable[BucketResult], at: float) -> SyncMarker:
@@ -201,7 +201,7 @@ def list_expired_binlogs(platform: Platform, source: Listing, extra: Iterable[st
 
 
 def recent_prefixes(platform: Platform, bucket: str, now: float, binlogs_since: float | None = None) -> Sequence[str]:
-    """Return the key prefixes of a bucket's new objects: this month's for upload buckets, otherwise "".
+    """Return the key prefixes of most of a bucket's new objects: this month's for upload buckets, otherwise "".
 
     The binlog archive is too large to list, so its hours from `binlogs_since` (by default, now) on are named.
     The shop and the platform may have different time zones, so on a month's first and last day both months count.
@@ -215,6 +215,18 @@ def recent_prefixes(platform: Platform, bucket: str, now: float, binlogs_since: 
     days = (datetime.fromtimestamp(now + hours * 3600, ZoneInfo("UTC")) for hours in (-24, 24))
     months = sorted({f"{day:%Y/%m}/" for day in days})
     return [f"{folder}{month}" for folder in ("", DOWNLOADS_PREFIX) for month in months]
+
+
+def select_written(objects: Listing, prefixes: Sequence[str], since: float) -> tuple[Listing, list[str]]:
+    """Return the objects outside `prefixes` that were written since a Unix time, and prefixes that cover them.
+
+    WordPress stores a new picture of an old post under that post's month, and plugins write where they like.
+    """
+    found = {
+        name: entry for name, entry in objects.items()
+        if entry.written_at >= since - CLOCK_MARGIN_S and not name.startswith((*prefixes, METADATA_PREFIX))
+    }  # fmt: skip
+    return found, sorted({name[: name.rfind("/") + 1] or name for name in found})
 
 
 @dataclass(frozen=True)

@@ -5,7 +5,7 @@ take the run lock, because other runs do not depend on what it changes. Only the
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -13,11 +13,12 @@ from io import BytesIO
 from pathlib import Path
 
 from thems_jobs.clients.s3 import ReplicationEndpoint
-from thems_jobs.clock import Clock, Stopped
+from thems_jobs.clock import Clock, Stopped, run_detached
 from thems_jobs.core import replication
+from thems_jobs.core.facts import Unknown
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.replication import BucketResult, Listing, ReplicationResult, SyncMarker
-from thems_jobs.core.roles.store import get_binlog_prefix, get_replica, get_store_cluster
+from thems_jobs.core.roles.store import get_binlog_prefix, get_replica, get_store_cluster, list_endpoints
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.store import Store
 from thems_jobs.errors import Refused, ThemsError, Transient, Unreachable
@@ -39,6 +40,23 @@ class Parameters:
     take_over: bool = False
 
 
+Copies = tuple[list[str], int]  # the errors, and the number of successes
+
+
+@dataclass(frozen=True)
+class Pass:
+    """One comparison of all buckets, which begins at `now` (Unix time)."""
+
+    pair: ReplicationPair
+    options: Parameters
+    now: float
+    stopping: Callable[[], bool]
+    scans: bool  # it looks for new objects in all of an upload bucket, and not only in this month
+    until: float | None  # Unix time at which the run's loop ends; None without a loop
+    # By bucket: copies of large objects that go on across passes. Otherwise a backup would hold up the binlog.
+    background: dict[str, Future[Copies]]
+
+
 def validate(platform: Platform, parameters: Parameters = Parameters()) -> list[str]:
     """Return an error message if there is no replica or the options conflict."""
     if platform.store is None or platform.store.replica is None:
@@ -52,24 +70,33 @@ def validate(platform: Platform, parameters: Parameters = Parameters()) -> list[
 def replicate(platform: Platform, options: Parameters, clock: Clock, for_s: float = 0.0) -> ReplicationResult:
     """Replicate and return the result. Repeat every minute for `for_s` seconds, or until a pass has a problem.
 
+    The passes go on for as long as large objects are being copied.
     A dry run compares once and writes nothing. Raise Unreachable if either side is down, Refused if another site is the
     replica's writer, and Stopped on a stop request.
     """
     if options.take_over:
         return _take_over(platform, options, clock)
-    until, done = clock.now() + for_s, list[BucketResult]()
+    until, done, scans = clock.now() + for_s, list[BucketResult](), True
+    background = dict[str, Future[Copies]]()
     while True:
-        began = clock.now()
-        seen, everything = _replicate_once(ReplicationPair(platform), options, began, clock.is_stopping, not done)
+        began, pair = clock.now(), ReplicationPair(platform)
+        this = Pass(pair, options, began, clock.is_stopping, scans, until if for_s else None, background)
+        seen, everything = _replicate_once(this, is_first=not done)
         done = replication.merge_bucket_results(done, seen)
         if clock.is_stopping():
             raise Stopped
         if options.dry_run:
             return replication.summarize_dry_run(done, options.from_replica)
         summary = replication.summarize_replication(done, everything, options.from_replica)
-        if summary.exit is not ExitCode.OK or began + PAUSE_S > until:
+        if (everything or scans) and summary.exit is not ExitCode.HALTED and not options.from_replica:
+            bucket = replication.select_marker_bucket(pair.store)
+            pair.primary.overwrite_internal(bucket, replication.SYNCED_KEY, f"{int(began)}".encode())
+        is_over = summary.exit is not ExitCode.OK or began + PAUSE_S > until
+        if is_over and (summary.exit is ExitCode.HALTED or not background):
             return summary
-        clock.wait((), max(0.0, began + PAUSE_S - clock.now()))
+        # A huge bucket is scanned once in a run, so that the binlog still follows every minute.
+        scans = scans and (everything or clock.now() - began < PAUSE_S / 2)
+        clock.wait([*background.values()] if is_over else (), max(0.0, began + PAUSE_S - clock.now()))
 
 
 def _take_over(platform: Platform, options: Parameters, clock: Clock) -> ReplicationResult:
@@ -90,23 +117,23 @@ def _take_over(platform: Platform, options: Parameters, clock: Clock) -> Replica
     return replace(result, message=f"{result.message} No site replicates until --take-over has finished.")
 
 
-def _replicate_once(
-    pair: ReplicationPair, options: Parameters, now: float, stopping: Callable[[], bool], is_first: bool
-) -> tuple[list[BucketResult], bool]:
+def _replicate_once(this: Pass, is_first: bool) -> tuple[list[BucketResult], bool]:
     """Replicate all buckets. Return their results, and whether this was a full sync.
 
     The first pass of a run compares all binlogs since the last full sync: an outage may have delayed some.
     """
+    pair, options, now = this.pair, this.options, this.now
     unnamed = [] if options.from_replica else pair.expect_writer()
     pair.name_writer([] if options.dry_run else unnamed, now)
     marker_bucket = replication.select_marker_bucket(pair.store)
     marker = _read_marker(pair.replica, pair.store) if options.incremental else None
     everything = replication.is_full_sync_due(marker, now, pair.platform.time_zone)
     results, since = list[BucketResult](), marker.at if marker and is_first else now
-    for bucket in pair.store.buckets:
+    synced_at = (_read_synced_at(pair.primary, pair.store) or marker.at) if marker and marker.whole else 0.0
+    for bucket in replication.sort_buckets(pair.store):  # the binlog first
         prefixes = None if everything else replication.recent_prefixes(pair.platform, bucket, now, since)
-        results.append(_replicate_bucket(pair, bucket, prefixes, options, stopping, now))
-    if not everything or options.from_replica or options.dry_run or stopping():
+        results.append(_replicate_bucket(this, bucket, prefixes, synced_at))
+    if not everything or options.from_replica or options.dry_run or this.stopping():
         return results, everything
     results = [
         replace(one, unguarded=pair.replica.find_protection_gap(one.bucket)) if one.there else one for one in results
@@ -143,20 +170,48 @@ def _read_marker(replica: ReplicationEndpoint, store: Store) -> SyncMarker | Non
     return None
 
 
-def _replicate_bucket(
-    pair: ReplicationPair,
-    bucket: str,
-    prefixes: Sequence[str] | None,
-    options: Parameters,
-    stopping: Callable[[], bool],
-    now: float,
-) -> BucketResult:
-    """Replicate the objects of one bucket that have one of these prefixes; None: all objects."""
-    binlogs = get_binlog_prefix(pair.platform)
-    scope = (prefixes, binlogs) if prefixes else (("",), "")
-    source, target = (pair.replica, pair.primary) if options.from_replica else (pair.primary, pair.replica)
+def fetch_synced_at(platform: Platform) -> float | Unknown | None:
+    """Return the Unix time up to which the replica has all objects; None if there is no replica.
+
+    Large objects may still be on their way. Only this site's object storage is asked: the replica may be down.
+    """
+    if platform.store is None or platform.store.replica is None:
+        return None
+    try:
+        at = _read_synced_at(ReplicationEndpoint(platform.store, list_endpoints(platform)), platform.store)
+    except ThemsError as error:
+        return Unknown(error.detail)
+    return at or Unknown("no replication has completed yet")
+
+
+def _read_synced_at(primary: ReplicationEndpoint, store: Store) -> float:
+    text = primary.read_internal(replication.select_marker_bucket(store), replication.SYNCED_KEY) or b""
+    return float(text) if text.isdigit() else 0.0
+
+
+def _list_sides(
+    this: Pass, sides: Sequence[ReplicationEndpoint], bucket: str, prefixes: Sequence[str] | None, since: float
+) -> tuple[Listing | None, Listing | None]:
+    """Return what the source and the target have of the objects to compare; None for a side without the bucket.
+
+    Those are the objects with one of `prefixes` (None: all), and any others that were written `since` (Unix time).
+    """
+    scope = (prefixes, get_binlog_prefix(this.pair.platform)) if prefixes else (("",), "")
     with ThreadPoolExecutor(2) as both:
-        at_target, at_source = both.map(lambda side: side.list_objects(bucket, *scope), (target, source))
+        at_source, at_target = both.map(lambda side: side.list_objects(bucket, *scope), sides)
+    if not (this.scans and prefixes) or "" in prefixes or at_source is None or at_target is None:
+        return at_source, at_target
+    written, folders = replication.select_written(sides[0].list_objects(bucket) or {}, prefixes, since)
+    there = sides[1].list_objects(bucket, folders) or {}
+    return {**at_source, **written}, at_target | {name: there[name] for name in written.keys() & there.keys()}
+
+
+def _replicate_bucket(this: Pass, bucket: str, prefixes: Sequence[str] | None, since: float) -> BucketResult:
+    """Replicate the objects of one bucket that `_list_sides` selects."""
+    pair, options, binlogs = this.pair, this.options, get_binlog_prefix(this.pair.platform)
+    source, target = (pair.replica, pair.primary) if options.from_replica else (pair.primary, pair.replica)
+    earlier_failures, earlier_copies = _collect_background(this, bucket)  # before the listing, which then has them
+    at_source, at_target = _list_sides(this, (source, target), bucket, prefixes, since)
     if at_target is None:
         return BucketResult(
             bucket, len(at_source or {}), 0, failures=(f"there is no bucket {bucket} at {target.endpoint}: create it.",)
@@ -174,15 +229,29 @@ def _replicate_bucket(
     extra, held_back = {} if options.from_replica else dict.fromkeys(seen.extra, 0), 0
     # Thousands of binlog segments must not raise the limit for the few backups.
     replicated = sum(not name.startswith((replication.METADATA_PREFIX, binlogs)) for name in at_target)
-    limited = len(extra) - len(replication.list_expired_binlogs(pair.platform, at_source, extra, now))
+    limited = len(extra) - len(replication.list_expired_binlogs(pair.platform, at_source, extra, this.now))
     if len(extra) > options.max_delete and limited and replication.exceeds_delete_limit(limited, replicated):
         extra, held_back = {}, len(extra)
     in_sync = len(at_source) - len(missing)
     if options.dry_run:
         return BucketResult(bucket, len(at_source), in_sync, len(missing), len(extra), held_back)
-    failures, copied = _run_parallel(partial(_copy, source, target, bucket), missing, stopping)
-    errors, deleted = _run_parallel(partial(_delete, source, target, bucket), extra, stopping)
-    return BucketResult(bucket, len(at_source), in_sync + copied, copied, deleted, held_back, (*failures, *errors))
+    copy, later = partial(_run_parallel, partial(_copy, source, target, bucket)), dict[str, int]()
+    if prefixes and this.until:
+        later = {name: missing.pop(name) for name, size in [*missing.items()] if size > LARGE}
+        if later and bucket not in this.background and not earlier_failures and this.now <= this.until:
+            this.background[bucket] = run_detached(partial(copy, later, this.stopping))
+    failures, copied = copy(missing, this.stopping)
+    errors, deleted = _run_parallel(partial(_delete, source, target, bucket), extra, this.stopping)
+    return BucketResult(
+        bucket, len(at_source) - len(later), in_sync + copied, earlier_copies + copied, deleted, held_back,
+        (*earlier_failures, *failures, *errors),
+    )  # fmt: skip
+
+
+def _collect_background(this: Pass, bucket: str) -> Copies:
+    """Return the result of a bucket's large copies, once they have ended."""
+    running = this.background
+    return running.pop(bucket).result() if bucket in running and running[bucket].done() else ([], 0)
 
 
 def _find_differing(
@@ -206,9 +275,7 @@ def _find_differing(
         )
 
 
-def _run_parallel(
-    act: Callable[[str], None], names: Mapping[str, int], stopping: Callable[[], bool]
-) -> tuple[list[str], int]:
+def _run_parallel(act: Callable[[str], None], names: Mapping[str, int], stopping: Callable[[], bool]) -> Copies:
     """Call `act` for each object in `names` (name: size in bytes). Return the errors and the number of successes.
 
     After MAX_FAILURES consecutive failures, the remaining objects are skipped.

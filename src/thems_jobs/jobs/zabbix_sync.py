@@ -8,17 +8,18 @@ from dataclasses import replace
 from thems_jobs.clients.zabbix import Zabbix
 from thems_jobs.core import humanize
 from thems_jobs.core.facts import Facts
-from thems_jobs.core.monitoring import missed_runs, triggers
+from thems_jobs.core.monitoring import triggers
 from thems_jobs.core.monitoring.findings import ExtraStatus, Warnings, list_findings
 from thems_jobs.core.monitoring.hosts import Changes
 from thems_jobs.core.monitoring.order_gap import WEEK_S, WEEKS, order_gap_warning
-from thems_jobs.core.monitoring.problems import PROBLEMS, Finding, Problem, Unchecked, plan_values
+from thems_jobs.core.monitoring.problems import PROBLEMS, Finding, Problem, Unchecked, is_test_running, plan_values
 from thems_jobs.core.schema.platform import Platform
-from thems_jobs.errors import SHAPE_ERRORS, ThemsError, parsing_response
+from thems_jobs.errors import SHAPE_ERRORS
+from thems_jobs.jobs.store_replicate import fetch_synced_at
 from thems_jobs.ops.binlog_archive import observe_archive
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.inventory.disk_usage import find_disk_warnings
-from thems_jobs.ops.monitoring.logs import check_shipping, open_logs
+from thems_jobs.ops.monitoring.logs import check_scheduled_runs, check_shipping
 from thems_jobs.ops.monitoring.recheck import confirm_new_problems
 from thems_jobs.ops.monitoring.zabbix import open_zabbix, sync_hosts, sync_templates
 from thems_jobs.ops.roles.web import fetch_backlog
@@ -59,7 +60,8 @@ def run(
 
 def report_findings(zabbix: Zabbix, host: str, findings: Sequence[Finding], now: float) -> list[str]:
     """Open the new problems and resolve those that are over. Return the values that Zabbix rejected."""
-    values, replaced = plan_values(findings, zabbix.list_open_problems(host))
+    known = [problem for problem in zabbix.list_open_problems(host) if not is_test_running(problem, now)]
+    values, replaced = plan_values(findings, known)
     rejected = zabbix.push(host, [*values, (triggers.HEARTBEAT_KEY, str(int(now)))])
     if not rejected:
         zabbix.close_problems(replaced, "Each subject now has its own problem.")
@@ -69,12 +71,14 @@ def report_findings(zabbix: Zabbix, host: str, findings: Sequence[Finding], now:
 def collect_extra_status(
     platform: Platform, clients: Clients, facts: Facts, vulnerabilities: Warnings, expiring: Warnings
 ) -> ExtraStatus:
-    """Collect the status that is not part of the facts: backlog, disks, log shipping, orders, scheduled runs."""
+    """Collect the status that is not part of the facts: backlog, disks, log shipping, orders, jobs, the replica."""
+    jobs = check_scheduled_runs(platform, clients, facts.at)
     extra = ExtraStatus(
         vulnerabilities=vulnerabilities,
         early_warnings={**find_disk_warnings(platform, clients, facts), **expiring},
         logs=check_shipping(platform, clients, facts),
-        jobs=_check_scheduled_runs(platform, clients, facts.at),
+        jobs=jobs if isinstance(jobs, dict) else {},  # the log server has its own alert
+        synced_at=fetch_synced_at(platform),
     )
     if platform.shop is None:
         return extra
@@ -93,16 +97,6 @@ def _fetch_maintenance_since(platform: Platform, clients: Clients) -> float | No
         with suppress(*SHAPE_ERRORS):  # try the next web server
             return float(json.loads(output)["since"])
     return None
-
-
-def _check_scheduled_runs(platform: Platform, clients: Clients, now: float) -> dict[str, str]:
-    """Describe failed or missed scheduled runs. Return {} if the logs are unavailable; that has its own alert."""
-    try:
-        lines = open_logs(platform, clients).find(missed_runs.QUERY)
-        with parsing_response("VictoriaLogs", "the query for scheduled runs"):
-            return missed_runs.describe_missed_runs(lines, now, platform.time_zone)
-    except ThemsError:
-        return {}
 
 
 def parse_shop_activity(outputs: Iterable[str], now: float, zone: str) -> tuple[str | None, tuple[int, float] | None]:

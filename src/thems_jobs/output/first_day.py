@@ -1,10 +1,12 @@
 """The last lines of `init` and `up`: where things are, and what to do next."""
 
+from collections.abc import Sequence
+
+from thems_jobs.core.checks import Check
 from thems_jobs.core.facts import Facts, Phase
 from thems_jobs.core.humanize import format_count
+from thems_jobs.core.readiness import START_SCHEDULES, describe_gaps
 from thems_jobs.core.roles.balancer import list_certificate_domains
-from thems_jobs.core.roles.database.facts import DatabaseFacts
-from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.schema.platform import Platform
 
 
@@ -21,19 +23,16 @@ def _describe_dns(platform: Platform) -> str:
     return f"Point {domains} to {platform.balancing.vip}, or forward ports 80 and 443 to that address."
 
 
-def describe_end(platform: Platform, facts: Facts, *, has_certificate: bool, is_open: bool) -> list[str]:
-    """Return the result of `up`: the login, what is not configured, the next step, and last the shop's URL."""
+def describe_end(
+    platform: Platform, facts: Facts, readiness: Sequence[Check], *, has_certificate: bool, is_open: bool
+) -> list[str]:
+    """Return the result of `up`: the login, the readiness gaps, the next step, and last the shop's URL."""
     serving = sum(machine.phase is Phase.SERVING for machine in facts.machines.values())
     lines, shop = [f"{format_count(serving, 'VM serves', 'VMs serve')}."], platform.shop
     if shop:
         admin = shop.administrator
         lines += [f"Log in at {shop.url}/wp-admin/ as {admin.name}, with the password in:", f"  {admin.password_file}"]
-        lines += [] if shop.smtp_relay else ["The shop sends no email yet: set shop.smtp_relay."]
-    if (cluster := get_cluster_config(platform)) and cluster.backup and facts.get(DatabaseFacts).backup is None:
-        alert = ", and Zabbix alerts until there is one" if platform.zabbix else ""
-        lines.append(f"There is no backup in {cluster.backup} yet{alert}: run thems-jobs backup.")
-    if platform.zabbix and not platform.zabbix.telegram:
-        lines.append("Nobody gets alerts yet: set zabbix.telegram.")
+    lines += describe_gaps(check for check in readiness if check.remedy != START_SCHEDULES)  # that is the next step
     if not has_certificate:
         lines += [_describe_dns(platform), "The shop is installed, but has no certificate yet."]
     elif not is_open:

@@ -1,6 +1,7 @@
-"""Output for point-in-time recovery: the recovery point in `status`, and `binlog list`."""
+"""Output on recovery: the backup, the recovery window and the offsite replica in `status`, and `binlog list`."""
 
 from collections.abc import Sequence
+from dataclasses import asdict
 from typing import Any
 
 from rich.console import Group, RenderableType
@@ -8,14 +9,56 @@ from rich.table import Table
 from rich.text import Text
 
 from thems_jobs.core import humanize
+from thems_jobs.core.checks import Check
 from thems_jobs.core.facts import Facts, Unknown
+from thems_jobs.core.replication import SyncMarker
 from thems_jobs.core.roles.database import archive
+from thems_jobs.core.roles.database.facts import Backup, DatabaseFacts
 from thems_jobs.core.roles.database.large_changes import LargeChange
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.times import format_local_iso
 from thems_jobs.output.terminal import make_text
 
 MAX_STATEMENT = 80  # characters
+MAX_SYNC_AGE_S = 30 * 3600.0  # a full sync of the offsite replica runs every night
+
+
+def render_backup(facts: Facts) -> list[Text]:
+    """Return the age of the newest database backup. If there is none, the readiness list says so."""
+    newest = facts.get(DatabaseFacts).backup
+    if not isinstance(newest, Backup):
+        return []
+    age = humanize.format_seconds(max(0.0, facts.at - newest.at))
+    return [make_text(f"newest database backup: {age} old, from {newest.member}: {newest.path}")]
+
+
+def render_replica(facts: Facts, marker: SyncMarker | str | None, readiness: Sequence[Check]) -> list[Text]:
+    """Return the offsite replica's last full sync, and its lag unless that is a gap. A str is an error message."""
+    if marker is None:
+        return []
+    if isinstance(marker, str):
+        return [make_text(f"offsite replica: {marker}", "bold red")]
+    age_s = max(0.0, facts.at - marker.at)
+    age = humanize.format_seconds(age_s)
+    found = f"{marker.there:,} of {marker.objects:,} objects at the last full sync, {age} ago"
+    lag = [make_text(check.measured) for check in readiness if check.name == "replica" and check.ok]
+    return [make_text(f"offsite replica: {found}", "" if marker.whole and age_s < MAX_SYNC_AGE_S else "bold red"), *lag]
+
+
+def build_replica_json(marker: SyncMarker | str | None) -> dict[str, Any] | None:
+    """Return the last full sync, or {"unknown"}; None without a replica."""
+    if isinstance(marker, str):
+        return {"unknown": marker}
+    return {**asdict(marker), "at": humanize.format_iso(marker.at)} if marker else None
+
+
+def build_backup_json(facts: Facts) -> dict[str, Any] | None:
+    """Return the newest backup, or {"unknown"}; None if there is none."""
+    newest = facts.get(DatabaseFacts).backup
+    if isinstance(newest, Unknown):
+        return {"unknown": newest.reason}
+    keys = ("member", "uuid", "seqno", "path", "proved_at", "size")
+    return {"at": humanize.format_iso(newest.at), **{key: getattr(newest, key) for key in keys}} if newest else None
 
 
 def render_recovery(platform: Platform, facts: Facts) -> list[Text]:

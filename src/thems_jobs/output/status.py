@@ -10,6 +10,7 @@ from rich.text import Text
 
 from thems_jobs.core import humanize
 from thems_jobs.core.certificate import EXPIRY_CRITICAL_S, EXPIRY_WARNING_S, find_first_expiring
+from thems_jobs.core.checks import Check
 from thems_jobs.core.config_digest import has_old_secrets
 from thems_jobs.core.edges.edges import EdgeFacts, describe_edge_state
 from thems_jobs.core.facts import BackendList, Facts, Machine, Unknown
@@ -23,13 +24,13 @@ from thems_jobs.core.outcome import MachineRow, build_machine_rows
 from thems_jobs.core.plan import Plan
 from thems_jobs.core.planners.health import list_unhealthy_nodes
 from thems_jobs.core.planners.warm_pool import compute_max_standby_s, is_usable
+from thems_jobs.core.readiness import describe_gaps, list_gaps
 from thems_jobs.core.record import Claim
 from thems_jobs.core.replication import SyncMarker
 from thems_jobs.core.roles import registry
 from thems_jobs.core.roles.balancer import NO_CERTIFICATE, BalancerFacts
 from thems_jobs.core.roles.database import reads
 from thems_jobs.core.roles.database.facts import DatabaseFacts
-from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.roles.registry import compute_tier_usages
 from thems_jobs.core.runs import queue
 from thems_jobs.core.runs.claims import is_expired
@@ -37,10 +38,16 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.shop.backlog import EMPTY_BACKLOG, Backlog, QueuedEmails, StuckPayments
 from thems_jobs.core.shop.deploy import InstalledReleases, get_all_installed, warn_slow_machines
 from thems_jobs.core.times import format_duration, format_time
-from thems_jobs.output.recovery import build_recovery_json, render_recovery
-from thems_jobs.output.terminal import make_table, make_text
+from thems_jobs.output.recovery import (
+    build_backup_json,
+    build_recovery_json,
+    build_replica_json,
+    render_backup,
+    render_recovery,
+    render_replica,
+)
+from thems_jobs.output.terminal import build_checks_json, make_table, make_text
 
-REPLICA_MAX_AGE_S = 30 * 3600.0  # a full sync of the offsite replica runs every night
 Updates = Mapping[
     str, Mapping[str, float] | Unknown
 ]  # by tier and package: Unix time since a security update is pending
@@ -56,6 +63,7 @@ def build_status_json(
     soon: Sequence[str] = (),
     copy: SyncMarker | str | None = None,
     shop: Health | None = None,
+    readiness: Sequence[Check] = (),
 ) -> dict[str, Any]:
     """Return the status as JSON-serializable values. `plan` leads to the declared state."""
     record = facts.known_record
@@ -86,9 +94,10 @@ def build_status_json(
         ],
         "certificate": _certificate_json(facts),
         "database_reads": _reads_json(facts),
-        "backup": _backup_json(facts),
+        "backup": build_backup_json(facts),
         "recovery": build_recovery_json(platform, facts),
-        "copy": _replica_json(copy),
+        "copy": build_replica_json(copy),
+        "readiness": build_checks_json(readiness),
         "release": _release_json(facts),
         "vulnerabilities": list(vulnerabilities),
         "mails": _since_json(waiting.mails),
@@ -118,12 +127,6 @@ def _balancers_json(facts: Facts) -> dict[str, dict[str, Any]]:
         else {"holds": list(view.holds), "rate_limited": dict(view.rate_limited)}
         for name, view in facts.get(BalancerFacts).serving.items()
     }
-
-
-def _replica_json(marker: SyncMarker | str | None) -> dict[str, Any] | None:
-    if isinstance(marker, str):
-        return {"unknown": marker}
-    return {**asdict(marker), "at": humanize.format_iso(marker.at)} if marker else None
 
 
 def _machine_json(platform: Platform, facts: Facts, row: MachineRow) -> dict[str, Any]:
@@ -180,14 +183,6 @@ def _reads_json(facts: Facts) -> dict[str, Any]:
     }
 
 
-def _backup_json(facts: Facts) -> dict[str, Any] | None:
-    newest = facts.get(DatabaseFacts).backup
-    if isinstance(newest, Unknown):
-        return {"unknown": newest.reason}
-    keys = ("member", "uuid", "seqno", "path", "proved_at", "size")
-    return {"at": humanize.format_iso(newest.at), **{key: getattr(newest, key) for key in keys}} if newest else None
-
-
 def _release_json(facts: Facts) -> dict[str, Any] | None:
     """Return the deployed release and each web server's active one, or None if none has been deployed."""
     if not (release := facts.known_record.delivered.release):
@@ -228,6 +223,7 @@ def render_status(
     soon: Sequence[str] = (),
     copy: SyncMarker | str | None = None,
     shop: Health | None = None,
+    readiness: Sequence[Check] = (),
 ) -> RenderableType:
     """Render the status for the terminal, with the summary last. `plan` leads to the declared state."""
     table = make_table(
@@ -256,7 +252,7 @@ def render_status(
         for vulnerability in vulnerabilities
     ]
     parts += [make_text(text, "bold red") for text in _backlog_lines(waiting, platform)]
-    parts += _backup_lines(platform, facts) + render_recovery(platform, facts) + _replica_lines(facts, copy)
+    parts += render_backup(facts) + render_recovery(platform, facts) + render_replica(facts, copy, readiness)
     parts += _update_lines(facts, updates)
     parts += _retained_lines(platform, facts) + _warm_pool_lines(platform, facts)
     parts += _record_lines(platform, facts)
@@ -275,7 +271,8 @@ def render_status(
         make_text(f"{describe_orphaned_vm(vm)}. Remove it as root: {format_destroy_command(vm.vmid)}", "yellow")
         for vm in facts.orphaned_vms
     ]
-    parts += [Text(), _summary(platform, facts, plan, shop)]
+    parts += [make_text(line, "yellow") for line in describe_gaps(readiness)]
+    parts += [Text(), _summary(platform, facts, plan, shop, len(list_gaps(readiness)))]
     return Group(*parts)
 
 
@@ -357,31 +354,6 @@ def _release_lines(facts: Facts) -> list[Text]:
         elif installed.current != release:
             lines.append(make_text(f"{name}: has release {installed.current[:12]}, not the shop's", "yellow"))
     return lines + [make_text(line, "yellow") for line in warn_slow_machines(facts)]
-
-
-def _backup_lines(platform: Platform, facts: Facts) -> list[Text]:
-    """Return the age of the latest database backup; [] if backups are not configured."""
-    settings = get_cluster_config(platform)
-    if settings is None or settings.backup is None:
-        return []
-    newest = facts.get(DatabaseFacts).backup
-    if isinstance(newest, Unknown):
-        return [make_text(f"backups in {settings.backup}: {newest.reason}", "bold red")]
-    if newest is None:
-        return [make_text(f"no database backup in {settings.backup}", "yellow")]
-    age = humanize.format_seconds(max(0.0, facts.at - newest.at))
-    return [make_text(f"newest database backup: {age} old, from {newest.member}: {newest.path}")]
-
-
-def _replica_lines(facts: Facts, copy: SyncMarker | str | None) -> list[Text]:
-    """Return the offsite replica's state, in red if it is incomplete or stale. A str is an error message."""
-    if copy is None:
-        return []
-    if isinstance(copy, str):
-        return [make_text(f"offsite replica: {copy}", "bold red")]
-    healthy = copy.whole and facts.at - copy.at < REPLICA_MAX_AGE_S
-    age = humanize.format_seconds(max(0.0, facts.at - copy.at))
-    return [make_text(f"offsite replica: {copy}; last full sync {age} ago", "" if healthy else "bold red")]
 
 
 def _update_lines(facts: Facts, updates: Updates) -> list[Text]:
@@ -471,7 +443,7 @@ def _record_lines(platform: Platform, facts: Facts) -> list[Text]:
     return lines
 
 
-def _summary(platform: Platform, facts: Facts, plan: Plan, shop: Health | None) -> Text:
+def _summary(platform: Platform, facts: Facts, plan: Plan, shop: Health | None, gaps: int) -> Text:
     wanted = compute_targets(platform, facts)
     serving = {name: count_serving(platform, facts, name) for name in platform.tiers}
     tiers = [f"{name} {serving[name]} of {target} serving" for name, target in wanted.items()]
@@ -489,4 +461,7 @@ def _summary(platform: Platform, facts: Facts, plan: Plan, shop: Health | None) 
         number = humanize.format_count(len(plan.steps), "step")
         advice = "a run is in progress." if facts.active_lease else "thems-jobs provision --dry-run"
         return make_text(f"{text}; {number} from its declared state: {advice}", "bold yellow")
+    if gaps:
+        number = humanize.format_count(gaps, "readiness gap")
+        return make_text(f"{text}; everything is as declared, with {number}.", "bold yellow")
     return make_text(f"{text}; everything is as declared.", "bold green")

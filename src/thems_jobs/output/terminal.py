@@ -25,6 +25,7 @@ EXIT_STYLES = {
 CHECK_SIGNS = {
     Result.OK: ("✓", "green"), Result.FAILED: ("✗", "red"), Result.WARNING: ("!", "yellow"),
     Result.NEXT_STEP: ("→", "cyan"), Result.UNKNOWN: ("?", "yellow"),
+    Result.NOT_CONFIGURED: ("○", "yellow"), Result.WAIVED: ("–", "dim"),
 }  # fmt: skip
 OUTAGES = ("failover-failed", "shop-down")  # references of refusals
 CHECK_NAME_WIDTH = 44
@@ -283,7 +284,8 @@ def render_checks(checks: Sequence[Check], hidden: Sequence[Result] = ()) -> Ren
             table.add_row("", Text.assemble((wanted, "dim"), make_text(check.required)))
         if not check.ok and check.remedy not in ("", RUN_UP):
             table.add_row("", Text.assemble(("to do: ", "dim"), make_text(check.remedy, "bold")))
-    return Group(table, Text(), Text(_summarize_checks(checks), "bold green" if has_passed(checks) else "bold yellow"))
+    is_green = all(check.result in (Result.OK, Result.WAIVED, Result.NEXT_STEP) for check in checks)
+    return Group(table, Text(), Text(_summarize_checks(checks), "bold green" if is_green else "bold yellow"))
 
 
 def _summarize_checks(checks: Sequence[Check]) -> str:
@@ -293,12 +295,14 @@ def _summarize_checks(checks: Sequence[Check]) -> str:
     unknown = (
         f"{humanize.format_count(count[Result.UNKNOWN], 'check')} could not be made." if count[Result.UNKNOWN] else ""
     )
-    if count[Result.OK] == len(checks):
-        return f"All {total} passed."
+    if count[Result.OK] + count[Result.WAIVED] == len(checks):
+        waived = f"{count[Result.OK]} of {total} passed, and the rest is waived."
+        return waived if count[Result.WAIVED] else f"All {total} passed."
     if not has_passed(checks):
         failed = f"{count[Result.FAILED]} of {total} failed." if count[Result.FAILED] else ""
         return f"{failed} {unknown}".strip()
-    warnings = f", with {humanize.format_count(count[Result.WARNING], 'warning')}" if count[Result.WARNING] else ""
+    number = count[Result.WARNING] + count[Result.NOT_CONFIGURED]
+    warnings = f", with {humanize.format_count(number, 'warning')}" if number else ""
     next_step = "Next step: thems-jobs up" if count[Result.NEXT_STEP] else ""
     return " ".join(filter(None, (f"All required checks passed{warnings}.", unknown, next_step)))
 

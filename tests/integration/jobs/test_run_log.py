@@ -18,7 +18,7 @@ from thems_jobs.core.logs import LogQuery, build_filter
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Refusal
 from thems_jobs.core.schema.platform import Platform
-from thems_jobs.ops.monitoring.logs import fetch_page_latencies, log_outcome
+from thems_jobs.ops.monitoring.logs import check_scheduled_runs, fetch_page_latencies, log_outcome
 
 # A web server's log with an invalid Apache configuration. Only systemd logs it as an error. The first two entries
 # and the last are irrelevant.
@@ -90,6 +90,23 @@ def test_idle_scheduled_runs_are_hidden_from_log_searches(
     told = {line["command"] for line in store.find(build_filter(LogQuery("", ("jobs",)))) if "command" in line}
     assert told == {"thems-jobs scale --expire", "thems-jobs os-upgrade", "thems-jobs provision"}
     assert len(store.find(build_filter(LogQuery("zabbix-sync", ("jobs",))))) == 1
+
+
+def test_a_run_that_yielded_is_no_success_of_its_job(
+    store: LogStore, platform: Platform, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clients, now = clients_of(store, platform, tmp_path, monkeypatch), time.time()
+    done = replace(halted_at("lease"), exit=ExitCode.OK, started_by="Started by timer")
+    for job, last in {"daily-report": replace(done, yielded_to="anna"), "certificate": done}.items():
+        for outcome, ended_at in ((done, now - 3 * 86400), (last, now - 60)):
+            log_outcome(platform, clients, replace(outcome, command=f"thems-jobs {job} --yes", ended_at=ended_at))
+    store.take(())
+    found = check_scheduled_runs(platform, clients, now)
+    assert isinstance(found, dict)
+    assert (found["certificate"], found["daily-report"].rpartition(", ")[2]) == (
+        "",
+        "and its last run ended as skipped",
+    )
 
 
 def test_the_access_log_counts_the_requests_of_a_run_that_replaced_the_load_balancers(

@@ -8,8 +8,10 @@ import re
 import signal
 import subprocess
 import sys
+import threading
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
+from concurrent.futures import Future
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -27,16 +29,18 @@ from tests.support.sample_database_tier import PLATFORM
 from thems_jobs.clients.s3 import Buckets
 from thems_jobs.clock import Stopped, SystemClock
 from thems_jobs.config.platform_file import read_platform
+from thems_jobs.core.facts import Unknown
 from thems_jobs.core.outcome import ExitCode
-from thems_jobs.core.replication import SITE_KEY, WRITER_KEY, ReplicationResult, SyncMarker
+from thems_jobs.core.replication import SITE_KEY, SYNCED_KEY, WRITER_KEY, ReplicationResult, SyncMarker
 from thems_jobs.core.roles.database.archive import format_folder
 from thems_jobs.core.schema.database import BackupConfig, Database
 from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.schema.shop import Administrator, ShopConfig, Uploads
 from thems_jobs.core.schema.store import BucketConfig
 from thems_jobs.core.shop.purge import PurgeResult
-from thems_jobs.errors import Refused
+from thems_jobs.errors import Refused, Unreachable
 from thems_jobs.jobs.purge import find_versions, purge_at, read
-from thems_jobs.jobs.store_replicate import Parameters, fetch_sync_marker, replicate
+from thems_jobs.jobs.store_replicate import Parameters, fetch_sync_marker, fetch_synced_at, replicate
 
 pytestmark = pytest.mark.timeout(300)
 BUCKETS = {
@@ -367,6 +371,90 @@ def test_a_returning_site_changes_nothing_in_the_replica_until_it_fails_back(sit
     run_at(sites.old, take_over=True)
     sites.expect_refusal(sites.new, "is its writer")
     assert "The replica is in sync: 4 of 4; 1 copied." in run_at(sites.old, incremental=True).message
+
+
+class HastyClock(SystemClock):
+    """A clock that skips the pause between two passes, after calling `between`. `offset_s` is added to the time."""
+
+    def __init__(self, offset_s: float = 0.0, between: Callable[[], object] = lambda: None) -> None:
+        super().__init__()
+        self.offset_s, self.between = offset_s, between
+
+    def now(self) -> float:
+        return super().now() + self.offset_s
+
+    def wait(self, calls: Collection["Future[Any]"], timeout_s: float) -> None:  # noqa: ARG002
+        self.between()
+        self.offset_s += timeout_s
+
+
+def with_shop(sites: Sites) -> Platform:
+    """Return the old site, with a shop that uploads to the bucket."""
+    administrator, uploads = (
+        Administrator("anna", "anna@example.com", "password"),
+        Uploads(sites.bucket, "files", "shop"),
+    )
+    shop = ShopConfig("https://shop.example.com", "site.yaml", "key", administrator, "folder", uploads=uploads)
+    return replace(sites.old, shop=shop)
+
+
+def test_a_pass_copies_new_uploads_wherever_they_are_and_deletes_only_this_month_s(sites: Sites) -> None:
+    new = {"2024/03/a.jpg", "invoices/1.pdf", "b.jpg", "woocommerce_uploads/a.pdf", "a/b/c/d/e.css"}
+    for name in (*new, "2024/03/gone.jpg"):
+        put(sites.old_s3, sites.bucket, name)
+    put(sites.old_s3, sites.bucket, "a.jpg", b"retouched")
+    assert "; 7 copied." in run_at(with_shop(sites), incremental=True).message
+    assert content(sites.replica, sites.bucket, "a.jpg") == b"retouched"
+    sites.old_s3.remove_object(sites.bucket, "2024/03/gone.jpg")
+    assert run_at(with_shop(sites), incremental=True).message == "Recent objects in the replica: 6 of 6."
+    assert names(sites.replica, sites.bucket) == {*new, "a.jpg", "2024/03/gone.jpg"}
+
+
+def test_the_lag_counts_from_the_last_pass_that_copied_everything(sites: Sites) -> None:
+    site, first = with_shop(sites), fetch_synced_at(sites.old)
+    assert isinstance(first, float)
+    assert isinstance(fetch_synced_at(sites.new), Unknown)
+    assert site.store
+    assert site.store.replica
+    away = replace(site, store=replace(site.store, replica=replace(site.store.replica, endpoint="http://127.0.0.1:9")))
+    with pytest.raises(Unreachable):
+        replicate(away, Parameters(incremental=True), HastyClock(100))
+    for options in ({"dry_run": True}, {"from_replica": True}):
+        replicate(site, Parameters(**options), HastyClock(100))
+    sites.old_s3.make_bucket(lacking := f"{sites.bucket}-too")
+    put(sites.old_s3, lacking, "b.jpg")
+    more = replace(site, store=replace(site.store, buckets={**site.store.buckets, lacking: BucketConfig(public=True)}))
+    assert replicate(more, Parameters(incremental=True), HastyClock(100)).exit is ExitCode.HALTED
+    assert fetch_synced_at(away) == first
+
+    replicate(site, Parameters(incremental=True), HastyClock(100), for_s=200)
+    later = fetch_synced_at(site)
+    assert isinstance(later, float)
+    assert later > first + 200
+    assert len([*sites.old_s3.list_objects(sites.bucket, SYNCED_KEY, include_version=True)]) == 1
+
+
+def test_a_large_object_does_not_hold_up_the_passes(sites: Sites, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The link is so slow that the film arrives only after the run's time is over."""
+    link, put_object, orders = threading.Event(), Minio.put_object, list[str]()
+
+    def put_slowly(s3: Minio, bucket: str, name: str, *more: Any, **options: Any) -> object:
+        assert name != "film.mp4" or link.wait(120)
+        return put_object(s3, bucket, name, *more, **options)
+
+    def go_on() -> None:
+        if not link.is_set():
+            assert names(sites.replica, sites.bucket) == {"a.jpg", *orders}
+            orders.append(f"order-{len(orders)}")
+            put(sites.old_s3, sites.bucket, orders[-1])
+        if len(orders) == 4:
+            link.set()
+
+    put(sites.old_s3, sites.bucket, "film.mp4", FILM)
+    monkeypatch.setattr(Minio, "put_object", put_slowly)
+    result = replicate(sites.old, Parameters(incremental=True), HastyClock(between=go_on), for_s=100)
+    assert (result.exit, result.message) == (ExitCode.OK, "Recent objects in the replica: 6 of 6; 5 copied.")
+    assert content(sites.replica, sites.bucket, "film.mp4") == FILM
 
 
 def test_a_drill_and_a_dry_run_leave_the_writer_alone(sites: Sites) -> None:

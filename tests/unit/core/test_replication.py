@@ -68,7 +68,7 @@ def test_a_full_sync_is_due_once_a_night() -> None:
 
 def test_a_sync_marker_survives_a_round_trip() -> None:
     note = build_sync_marker([BucketResult("uploads", 7000, 7000), BucketResult("backups", 109, 109)], NIGHT)
-    assert str(note) == "in sync: 7,109 of 7,109"
+    assert (note.there, note.objects, note.whole) == (7109, 7109, True)
     assert read_sync_marker(write_sync_marker(note)) == note
     for text in (b"", b"[]", b"{}", b'{"other": 1}'):
         with pytest.raises(ValueError):  # noqa: PT011 - what is wrong is of no interest

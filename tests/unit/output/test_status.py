@@ -2,7 +2,6 @@
 
 from dataclasses import replace
 
-import pytest
 from rich.console import Console
 
 from tests.support.fact_builders import seeing
@@ -26,16 +25,9 @@ def printed(platform: Platform, backup: Backup | Unknown | None) -> str:
     return console.export_text()
 
 
-@pytest.mark.parametrize(
-    ("backup", "words"),
-    [
-        (saved(7200), "2 h 00 min old, from shop-db-2: /srv/backups/shop-db-2.tar.gz"),
-        (None, "no database backup in /srv/backups"),
-        (Unknown("it cannot be written to"), "/srv/backups: it cannot be written to"),
-    ],
-)
-def test_the_age_of_the_latest_backup_is_shown(backup: Backup | Unknown | None, words: str) -> None:
-    assert words in printed(PLATFORM, backup)
+def test_the_age_of_the_latest_backup_is_shown() -> None:
+    """A missing or unreadable one is a readiness gap: see test_readiness.py."""
+    assert "2 h 00 min old, from shop-db-2: /srv/backups/shop-db-2.tar.gz" in printed(PLATFORM, saved(7200))
     assert "backup" not in printed(BARE, None)
 
 
@@ -57,7 +49,7 @@ def test_the_replica_s_last_sync_is_shown() -> None:
     for copy, words in (
         (
             SyncMarker(facts.at - 7200, 7109, 7109),
-            "offsite replica: in sync: 7,109 of 7,109; last full sync 2 h",
+            "offsite replica: 7,109 of 7,109 objects at the last full sync, 2 h",
         ),
         ("no answer", "offsite replica: no answer"),
     ):

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from io import BytesIO
@@ -184,6 +184,15 @@ class ReplicationEndpoint:
     def write_internal(self, bucket: str, name: str, stream: BinaryIO, size: int) -> None:
         """Write a replication metadata object."""
         self.write(bucket, name, Content(stream, size, "", "application/octet-stream", {}))
+
+    def overwrite_internal(self, bucket: str, name: str, text: bytes) -> None:
+        """Write a replication metadata object that changes often. Delete its old versions, if the key may."""
+        with self._translate_errors(bucket, f"{name} cannot be written"):
+            new = self._s3.put_object(bucket, name, BytesIO(text), len(text)).version_id
+            with suppress(S3Error):  # the bucket's lifecycle rule deletes them later
+                for old in self._s3.list_objects(bucket, name, include_version=True) if new else ():
+                    if old.object_name == name and old.version_id != new and str(old.is_latest).lower() != "true":
+                        self._s3.remove_object(bucket, name, old.version_id)
 
     def _translate_errors(self, bucket: str, message: str) -> AbstractContextManager[None]:
         return translate_s3_errors(f"bucket {bucket} at {self.endpoint}", message)

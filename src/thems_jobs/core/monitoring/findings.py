@@ -20,6 +20,7 @@ from thems_jobs.core.monitoring.planned_work import (
 )
 from thems_jobs.core.monitoring.problems import UNNOTICED, Finding, Problem, Unchecked
 from thems_jobs.core.planners.health import list_unhealthy_nodes
+from thems_jobs.core.replication import MAX_LAG_S
 from thems_jobs.core.roles import registry, store
 from thems_jobs.core.roles.balancer import BalancerFacts
 from thems_jobs.core.roles.database import archive
@@ -76,6 +77,7 @@ class ExtraStatus:
     late_actions: tuple[int, float] | None = (0, 0.0)  # how many, and since when (Unix time)
     jobs: Mapping[str, str] = field(default_factory=dict)  # see `describe_missed_runs`
     maintenance_since: float | None = 0.0  # Unix time; 0: maintenance mode is off
+    synced_at: float | Unknown | None = None  # Unix time up to which the offsite replica is complete; None: no replica
 
 
 def list_findings(platform: Platform, facts: Facts, extra: ExtraStatus) -> list[Finding]:
@@ -91,6 +93,7 @@ def list_findings(platform: Platform, facts: Facts, extra: ExtraStatus) -> list[
         *_check_maintenance(extra.maintenance_since, facts.at, platform.time_zone),
         *_check_database(platform, facts, down), *_check_store(facts, down), *_check_certificate(platform, facts),
         *_check_backup(platform, facts), *_check_binlog(platform, facts, down),
+        *_check_replica(extra.synced_at, facts.at, platform.time_zone),
         *_check_early_warnings(platform, facts, extra.early_warnings),
         *_convert("holes", extra.vulnerabilities, "Update it: thems-jobs wordpress-update", "The shop can be attacked"),
         *_convert("logs", logs, "Check the log server: thems-jobs status"),
@@ -300,6 +303,15 @@ def _check_binlog(platform: Platform, facts: Facts, down: set[str]) -> Iterator[
     elif status and has_backup:
         for subject, (fact, action) in archive.find_problems(platform, status, facts.at).items():
             yield Unchecked("binlog", subject) if subject in down else Problem("binlog", subject, fact, action)
+
+
+def _check_replica(synced_at: float | Unknown | None, now: float, zone: str) -> Iterator[Finding]:
+    """Check the offsite replica's lag. If it has never been complete, the job that replicates is reported."""
+    if isinstance(synced_at, Unknown):
+        yield Unchecked("replica")
+    elif synced_at is not None and now - synced_at > MAX_LAG_S:
+        fact = f"orders and uploads since {format_time(synced_at, zone)} may be missing from the offsite replica"
+        yield Problem("replica", "lag", fact, "Run thems-jobs store-replicate: it says what is wrong")
 
 
 def _check_early_warnings(platform: Platform, facts: Facts, warnings: Warnings) -> Iterator[Finding]:

@@ -30,6 +30,7 @@ class Kind:
 
 
 TEST = "test"  # key of the test notification; see `thems-jobs alert --test`
+MAX_TEST_S = 600  # after this, the command that should have resolved a test alert must have been killed
 # Zabbix UUIDs are derived from the keys: do not rename them.
 PROBLEMS: Mapping[str, Kind] = {
     "orders": Kind("No recent orders", Severity.DISASTER, "no-orders"),
@@ -42,6 +43,7 @@ PROBLEMS: Mapping[str, Kind] = {
     "certificate": Kind("TLS certificate expiring", Severity.HIGH, "certificate-renewal"),
     "backup": Kind("Backup missing or too old", Severity.HIGH, "backup-failed"),
     "binlog": Kind("Binlog archive lags or has a gap", Severity.HIGH, "binlog-gap"),
+    "replica": Kind("Offsite replica lags", Severity.HIGH, "replica-lag"),
     "maintenance": Kind("Maintenance mode left on", Severity.HIGH, "maintenance-mode"),
     "mails": Kind("Email queue stuck", Severity.AVERAGE, "shop-backlog"),
     "payments": Kind("Payments stuck", Severity.AVERAGE, "shop-backlog"),
@@ -129,6 +131,11 @@ def format_opening(problem: Problem) -> tuple[str, str]:
 def format_resolution(kind: str, subject: str) -> tuple[str, str]:
     """Return the (item key, value) that resolves a subject's problem."""
     return format_key(kind), f"{RESOLVES}|{clean_text(subject, MAX_TAG)}"
+
+
+def is_test_running(problem: OpenProblem, now: float) -> bool:
+    """Return whether `alert --test` still waits for this problem's delivery. Its subject is a Unix time."""
+    return problem.key == format_key(TEST) and problem.subject.isdigit() and now - int(problem.subject) < MAX_TEST_S
 
 
 def has_new_problem(findings: Iterable[Finding], known: Iterable[OpenProblem]) -> bool:

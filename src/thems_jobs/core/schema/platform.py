@@ -22,6 +22,11 @@ from thems_jobs.core.schema.shop import ShopConfig
 from thems_jobs.core.schema.store import Store
 from thems_jobs.core.schema.zabbix import ZabbixConfig
 
+Waiver = Literal[
+    "backup", "restore-test", "replica", "offsite-backup", "alerts", "watchdog", "schedules", "email",
+    "vulnerability-feed", "site-repository", "control-networks", "os-upgrade", "wordpress-update", "daily-report",
+]  # fmt: skip
+
 RANGE_LIMIT = 65536  # VMIDs or IP addresses per tier; a longer range must be a typo
 ADDRESS_RANGE = re.compile(r"^\s*(\S+?)\s*-\s*(\S+)\s*$")
 
@@ -364,6 +369,8 @@ class Platform:
     """Who may reach SSH, and extra open ports. Every VM rejects all but the [listed ports](ports.md)."""
     jenkins: JenkinsConfig = field(default_factory=JenkinsConfig)
     """The Jenkins controller, for `jobs-sync`."""
+    waive: tuple[Waiver, ...] = ()
+    """[Readiness gaps](../how-to/readiness.md) that you accept, and scheduled jobs that you have turned off."""
     audit_folder: Annotated[str, LocalFile()] = ""
     """Directory to which every control node also writes its audit log. Without `logs`, name a mounted share."""
     custom_folder: Annotated[str, LocalFile()] = "custom"

@@ -9,10 +9,11 @@ from functools import partial
 from thems_jobs.clients.victorialogs import Logs
 from thems_jobs.core import humanize
 from thems_jobs.core.daily_report import build_event_entries
-from thems_jobs.core.facts import Counters, Facts, Machine, Phase
+from thems_jobs.core.facts import Counters, Facts, Machine, Phase, Unknown
 from thems_jobs.core.logs import (
     BY_TIMER,
     QUIET,
+    SKIPPED,
     LogBacklog,
     backlog_warning,
     build_context_query,
@@ -24,6 +25,7 @@ from thems_jobs.core.logs import (
     parse_backlog,
 )
 from thems_jobs.core.machines.identity import find_tier, get_address
+from thems_jobs.core.monitoring import missed_runs
 from thems_jobs.core.outcome import ExitCode, Outcome, format_outcome
 from thems_jobs.core.plan import Action
 from thems_jobs.core.schema.platform import Platform
@@ -95,6 +97,7 @@ def build_log_entry(outcome: Outcome) -> dict[str, str]:
     changed = {step.target for step in outcome.steps if step.action in SERVICE_CHANGES and step.outcome == "ok"}
     return {
         **RUN_LOG_FIELDS, **({QUIET: "yes"} if quiet else {}),
+        **({SKIPPED: "yes"} if outcome.is_skipped or outcome.yielded_to else {}),
         "_time": humanize.format_iso(outcome.ended_at), "outcome": word, "command": outcome.command,
         "steps": str(len(outcome.steps)), **({"changed_vms": str(len(changed))} if changed else {}),
         "level": "err" if outcome.exit in (ExitCode.HALTED, ExitCode.CRASHED) else "info",
@@ -121,6 +124,18 @@ def check_shipping(platform: Platform, clients: Clients, facts: Facts) -> dict[s
     for machine, queue in zip(machines, queues, strict=True):
         found[machine.name] = backlog_warning(machine.name, queue, facts.at, platform.time_zone) if queue else None
     return found
+
+
+def check_scheduled_runs(platform: Platform, clients: Clients, now: float) -> dict[str, str] | Unknown | None:
+    """Return the result of `describe_missed_runs`; None if the platform has no log server."""
+    if platform.logs is None:
+        return None
+    try:
+        lines = open_logs(platform, clients).find(missed_runs.QUERY, answer_s=4 * TIMEOUT_S)
+        with parsing_response("VictoriaLogs", "the query for scheduled runs"):
+            return missed_runs.describe_missed_runs(platform, lines, now)
+    except ThemsError as error:
+        return Unknown(error.detail)
 
 
 def fetch_page_latencies(

@@ -17,6 +17,7 @@ from thems_jobs.core.monitoring.problems import (
     PROBLEMS,
     OpenProblem,
     Problem,
+    Severity,
     clean_text,
     confirm_findings,
     format_key,
@@ -53,6 +54,14 @@ def is_resolved(problem: str, facts: Facts, extra: ExtraStatus = NOTHING, platfo
 def having(facts: Facts, *machines: Machine, without: str = "") -> Facts:
     kept = {name: machine for name, machine in facts.machines.items() if name != without}
     return replace(facts, machines=kept | {machine.name: machine for machine in machines})
+
+
+def test_a_replica_that_lags_rings_until_a_pass_has_completed() -> None:
+    assert not wrong(SOUND, ExtraStatus(synced_at=SOUND.at - 90))
+    assert [*wrong(SOUND, ExtraStatus(synced_at=SOUND.at - 19 * 60))] == ["replica: lag"]
+    assert PROBLEMS["replica"].severity is Severity.HIGH
+    assert not is_resolved("replica: lag", SOUND, ExtraStatus(synced_at=Unknown("the store does not respond")))
+    assert is_resolved("replica: lag", SOUND, ExtraStatus(synced_at=SOUND.at))
 
 
 def test_a_healthy_platform_has_no_problems() -> None:
