@@ -226,21 +226,7 @@ def render_status(
     readiness: Sequence[Check] = (),
 ) -> RenderableType:
     """Render the status for the terminal, with the summary last. `plan` leads to the declared state."""
-    table = make_table(
-        "VM", "VMID", "node", "address", "phase", "weight", "conns", "state", right=["VMID", "weight", "conns"]
-    )
-    table.collapse_padding = True  # leaves room for the state in 80 columns
-    for column in (0, 3, 4):  # names and addresses get copied; a phase is one word
-        table.columns[column].no_wrap = True
-    for row in build_machine_rows(facts):
-        health = _health(platform, facts, row)
-        table.add_row(
-            make_text(row.name, "bold"), str(facts.machines[row.name].vmid or "–"), make_text(row.node or "–"),
-            make_text(row.address), make_text(row.phase, "" if row.phase == "serving" else "yellow"),
-            "–" if row.weight is None else f"{row.weight} %", "–" if row.connections is None else str(row.connections),
-            make_text(health, "green" if health in ("ok", "reachable") else "red"),
-        )  # fmt: skip
-    parts: list[RenderableType] = [table, Text()]
+    parts: list[RenderableType] = [_vm_table(platform, facts), Text()]
     parts += _balancer_lines(platform, facts) + _read_lines(facts)
     parts += _certificate_lines(platform, facts) + _mtls_certificate_lines(platform, facts)
     for name, edge in facts.get(EdgeFacts).machines.items():
@@ -274,6 +260,24 @@ def render_status(
     parts += [make_text(line, "yellow") for line in describe_gaps(readiness)]
     parts += [Text(), _summary(platform, facts, plan, shop, len(list_gaps(readiness)))]
     return Group(*parts)
+
+
+def _vm_table(platform: Platform, facts: Facts) -> RenderableType:
+    table = make_table(
+        "VM", "VMID", "node", "address", "phase", "weight", "conns", "state", right=["VMID", "weight", "conns"]
+    )
+    table.collapse_padding = True  # leaves room for the state in 80 columns
+    for column in (0, 3, 4):  # names and addresses get copied; a phase is one word
+        table.columns[column].no_wrap = True
+    for row in build_machine_rows(facts):
+        health = _health(platform, facts, row)
+        table.add_row(
+            make_text(row.name, "bold"), str(facts.machines[row.name].vmid or "–"), make_text(row.node or "–"),
+            make_text(row.address), make_text(row.phase, "" if row.phase == "serving" else "yellow"),
+            "–" if row.weight is None else f"{row.weight} %", "–" if row.connections is None else str(row.connections),
+            make_text(health, "green" if health in ("ok", "reachable") else "red"),
+        )  # fmt: skip
+    return table
 
 
 def _describe_missing_redundancy(platform: Platform, facts: Facts) -> list[str]:

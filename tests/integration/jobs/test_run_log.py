@@ -103,10 +103,8 @@ def test_a_run_that_yielded_is_no_success_of_its_job(
     store.take(())
     found = check_scheduled_runs(platform, clients, now)
     assert isinstance(found, dict)
-    assert (found["certificate"], found["daily-report"].rpartition(", ")[2]) == (
-        "",
-        "and its last run ended as skipped",
-    )
+    assert found["certificate"] == ""
+    assert found["daily-report"].endswith("and its last run ended as skipped")
 
 
 def test_the_access_log_counts_the_requests_of_a_run_that_replaced_the_load_balancers(

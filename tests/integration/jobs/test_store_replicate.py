@@ -390,10 +390,8 @@ class HastyClock(SystemClock):
 
 def with_shop(sites: Sites) -> Platform:
     """Return the old site, with a shop that uploads to the bucket."""
-    administrator, uploads = (
-        Administrator("anna", "anna@example.com", "password"),
-        Uploads(sites.bucket, "files", "shop"),
-    )
+    administrator = Administrator("anna", "anna@example.com", "password")
+    uploads = Uploads(sites.bucket, "files", "shop")
     shop = ShopConfig("https://shop.example.com", "site.yaml", "key", administrator, "folder", uploads=uploads)
     return replace(sites.old, shop=shop)
 

@@ -25,7 +25,7 @@ from thems_jobs.clients.zabbix import Zabbix
 from thems_jobs.core.monitoring import templates, triggers
 from thems_jobs.core.monitoring.findings import ExtraStatus, list_findings
 from thems_jobs.core.monitoring.hosts import Changes, DesiredHost
-from thems_jobs.core.monitoring.problems import Finding, Problem, Unchecked
+from thems_jobs.core.monitoring.problems import MAX_TEST_S, TEST, Finding, Problem, Unchecked, format_resolution
 from thems_jobs.core.monitoring.shop import ALERTS, METRICS
 from thems_jobs.core.roles.database.archive import ArchiveFacts, ArchiveStatus, Window
 from thems_jobs.jobs.zabbix_sync import report_findings
@@ -117,6 +117,15 @@ def test_each_subject_opens_and_resolves_by_itself_and_only_with_data(site: Site
     assert site.watch.said.count("✅") == 1
     site.report()
     assert site.list_subjects() == []
+
+
+def test_a_sync_resolves_a_test_alert_only_once_its_command_must_have_been_killed(site: Site) -> None:
+    running, left = (f"{time.time() - age_s:.0f}" for age_s in (0, MAX_TEST_S + 1))
+    site.report(*(Problem(TEST, subject, "this is a delivery test", "Nothing") for subject in (running, left)))
+    site.report()
+    assert site.list_subjects() == [running]
+    site.client.push("shop", [format_resolution(TEST, running)])
+    eventually(lambda: not site.list_subjects(), "the test alert stays open", 60)
 
 
 def test_the_problem_of_an_earlier_version_is_replaced_without_a_recovery(site: Site) -> None:
