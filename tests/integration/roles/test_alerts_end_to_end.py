@@ -119,15 +119,6 @@ def test_each_subject_opens_and_resolves_by_itself_and_only_with_data(site: Site
     assert site.list_subjects() == []
 
 
-def test_a_sync_resolves_a_test_alert_only_once_its_command_must_have_been_killed(site: Site) -> None:
-    running, left = (f"{time.time() - age_s:.0f}" for age_s in (0, MAX_TEST_S + 1))
-    site.report(*(Problem(TEST, subject, "this is a delivery test", "Nothing") for subject in (running, left)))
-    site.report()
-    assert site.list_subjects() == [running]
-    site.client.push("shop", [format_resolution(TEST, running)])
-    eventually(lambda: not site.list_subjects(), "the test alert stays open", 60)
-
-
 def test_the_problem_of_an_earlier_version_is_replaced_without_a_recovery(site: Site) -> None:
     (trigger,) = site.server.ask(
         "trigger.get", host=templates.PLATFORM, filter={"description": "Email queue stuck"}, output=["triggerid"]
@@ -248,3 +239,12 @@ def test_the_agent_reports_each_disk_and_service(site: Site, disk: Path) -> None
         for title in ("shop-php@a.service hung or crashed", "mariadb.service is down"):
             site.watch.reads(f"✅ Resolved: {title} (shop-db-1)", 90)
     site.watch.reads("shop-db-1 has stopped reporting to Zabbix", 150)
+
+
+def test_a_sync_resolves_a_test_alert_only_once_its_command_must_have_been_killed(site: Site) -> None:
+    running, left = (f"{time.time() - age_s:.0f}" for age_s in (0, MAX_TEST_S + 1))
+    site.report(*(Problem(TEST, subject, "this is a delivery test", "Nothing") for subject in (running, left)))
+    site.report()
+    assert site.list_subjects() == [running]
+    site.client.push("shop", [format_resolution(TEST, running)])
+    eventually(lambda: not site.list_subjects(), "the test alert stays open", 60)
