@@ -26,6 +26,7 @@ from thems_jobs.ops.replica_writer import ReplicationPair
 
 CONCURRENCY, LARGE, LARGE_CONCURRENCY = 16, 8 << 20, 2  # parallel transfers; fewer for objects over LARGE bytes
 PAUSE_S = 60.0  # from the start of one pass to the start of the next
+SLOW_SCAN_PAUSE_S = 300.0  # between two scans of the upload buckets, if they are slow
 MAX_FAILURES = 10  # consecutive failures after which the target is considered down
 
 
@@ -76,11 +77,11 @@ def replicate(platform: Platform, options: Parameters, clock: Clock, for_s: floa
     """
     if options.take_over:
         return _take_over(platform, options, clock)
-    until, done, scans = clock.now() + for_s, list[BucketResult](), True
+    until, done, next_scan = clock.now() + for_s, list[BucketResult](), 0.0
     background = dict[str, Future[Copies]]()
     while True:
         began, pair = clock.now(), ReplicationPair(platform)
-        this = Pass(pair, options, began, clock.is_stopping, scans, until if for_s else None, background)
+        this = Pass(pair, options, began, clock.is_stopping, began >= next_scan, until if for_s else None, background)
         seen, everything = _replicate_once(this, is_first=not done)
         done = replication.merge_bucket_results(done, seen)
         if clock.is_stopping():
@@ -88,14 +89,14 @@ def replicate(platform: Platform, options: Parameters, clock: Clock, for_s: floa
         if options.dry_run:
             return replication.summarize_dry_run(done, options.from_replica)
         summary = replication.summarize_replication(done, everything, options.from_replica)
-        if (everything or scans) and summary.exit is not ExitCode.HALTED and not options.from_replica:
+        if (everything or this.scans) and summary.exit is not ExitCode.HALTED and not options.from_replica:
             bucket = replication.select_marker_bucket(pair.store)
             pair.primary.overwrite_internal(bucket, replication.SYNCED_KEY, f"{int(began)}".encode())
         is_over = summary.exit is not ExitCode.OK or began + PAUSE_S > until
         if is_over and (summary.exit is ExitCode.HALTED or not background):
             return summary
-        # A huge bucket is scanned once in a run, so that the binlog still follows every minute.
-        scans = scans and (everything or clock.now() - began < PAUSE_S / 2)
+        if this.scans and clock.now() - began > PAUSE_S / 2:  # a huge bucket must not hold up the binlog each minute
+            next_scan = began + SLOW_SCAN_PAUSE_S
         clock.wait([*background.values()] if is_over else (), max(0.0, began + PAUSE_S - clock.now()))
 
 
@@ -241,7 +242,8 @@ def _replicate_bucket(this: Pass, bucket: str, prefixes: Sequence[str] | None, s
         if later and bucket not in this.background and not earlier_failures and this.now <= this.until:
             this.background[bucket] = run_detached(partial(copy, later, this.stopping))
     failures, copied = copy(missing, this.stopping)
-    errors, deleted = _run_parallel(partial(_delete, source, target, bucket), extra, this.stopping)
+    due = {} if later else extra  # an expired backup stays until its successor has arrived
+    errors, deleted = _run_parallel(partial(_delete, source, target, bucket), due, this.stopping)
     return BucketResult(
         bucket, len(at_source) - len(later), in_sync + copied, earlier_copies + copied, deleted, held_back,
         (*earlier_failures, *failures, *errors),

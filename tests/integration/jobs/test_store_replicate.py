@@ -31,7 +31,7 @@ from thems_jobs.clock import Stopped, SystemClock
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.outcome import ExitCode
-from thems_jobs.core.replication import SITE_KEY, SYNCED_KEY, WRITER_KEY, ReplicationResult, SyncMarker
+from thems_jobs.core.replication import MAX_LAG_S, SITE_KEY, SYNCED_KEY, WRITER_KEY, ReplicationResult, SyncMarker
 from thems_jobs.core.roles.database.archive import format_folder
 from thems_jobs.core.schema.database import BackupConfig, Database
 from thems_jobs.core.schema.platform import Platform
@@ -432,6 +432,25 @@ def test_the_lag_counts_from_the_last_pass_that_copied_everything(sites: Sites) 
     assert len([*sites.old_s3.list_objects(sites.bucket, SYNCED_KEY, include_version=True)]) == 1
 
 
+def test_slow_scans_are_spaced_out_but_keep_the_lag_below_its_limit(sites: Sites) -> None:
+    class SlowClock(HastyClock):
+        def is_stopping(self) -> bool:  # each pass asks
+            self.offset_s += 35
+            return False
+
+    lags, seen = list[float](), set[float]()
+
+    def measure() -> None:
+        at = fetch_synced_at(sites.old)
+        assert isinstance(at, float)
+        lags.append(clock.now() - at)
+        seen.add(at)
+
+    replicate(with_shop(sites), Parameters(incremental=True), clock := SlowClock(between=measure), for_s=900)
+    assert 1 < len(seen) < len(lags) / 2
+    assert max(lags) < MAX_LAG_S
+
+
 def test_a_large_object_does_not_hold_up_the_passes(sites: Sites, monkeypatch: pytest.MonkeyPatch) -> None:
     """The link is so slow that the film arrives only after the run's time is over."""
     link, put_object, orders = threading.Event(), Minio.put_object, list[str]()
@@ -442,16 +461,17 @@ def test_a_large_object_does_not_hold_up_the_passes(sites: Sites, monkeypatch: p
 
     def go_on() -> None:
         if not link.is_set():
-            assert names(sites.replica, sites.bucket) == {"a.jpg", *orders}
+            assert names(sites.replica, sites.bucket) == {"a.jpg", "expired", *orders}
             orders.append(f"order-{len(orders)}")
             put(sites.old_s3, sites.bucket, orders[-1])
         if len(orders) == 4:
             link.set()
 
     put(sites.old_s3, sites.bucket, "film.mp4", FILM)
+    put(sites.replica, sites.bucket, "expired")
     monkeypatch.setattr(Minio, "put_object", put_slowly)
     result = replicate(sites.old, Parameters(incremental=True), HastyClock(between=go_on), for_s=100)
-    assert (result.exit, result.message) == (ExitCode.OK, "Recent objects in the replica: 6 of 6; 5 copied.")
+    assert (result.exit, result.message) == (ExitCode.OK, "Recent objects in the replica: 6 of 6; 5 copied; 1 deleted.")
     assert content(sites.replica, sites.bucket, "film.mp4") == FILM
 
 
