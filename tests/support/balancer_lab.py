@@ -118,6 +118,7 @@ class BalancerLab:
             **role_defaults("haproxy"), **role_defaults(role),
             f"{role}_port": self.port, f"{role}_health_port": self.health_port,
             "balancer_texts": ROLES / "balancer" / "files", "balancer_purge_port": free_port(),
+            "balancer_web_port": free_port(),
             "balancer_https_flag_file": folder / "speaks", **more,
         }  # fmt: skip
         certified = Path(variables.get("balancer_certificates", folder), "shop.pem").exists()

@@ -312,6 +312,18 @@ def test_a_large_post_body_arrives_intact(balancer: BalancerLab) -> None:
     assert Visitor(balancer).ask("/comment", text).text == text
 
 
+def test_unfinished_uploads_leave_workers_for_other_visitors(balancer: BalancerLab, web: WebMachine) -> None:
+    with ExitStack() as stack:
+        before = web.asked
+        for _ in range(CROWD):
+            upload = stack.enter_context(socket.create_connection((balancer.address, balancer.port)))
+            upload.sendall(b"POST /review HTTP/1.1\r\nHost: shop\r\nContent-Length: 60000\r\n\r\n" + b"x" * 30_000)
+        eventually(lambda: web.asked > before, "no upload reaches the web server", within_s=20)
+        assert Visitor(balancer).ask("/comment", "a=b", **BROWSER).status_code == 200
+        assert Visitor(balancer).ask("/", **BROWSER).status_code == 200, "the waiting room stays closed"
+    await_requests(balancer, 0)
+
+
 def test_client_headers_that_override_the_url_are_removed(balancer: BalancerLab) -> None:
     names = ("X-Forwarded-Host", "X-Forwarded-Port", "X-Original-URL", "X-Rewrite-URL", "Forwarded", "Proxy")
     odd = dict.fromkeys(names, "evil")
