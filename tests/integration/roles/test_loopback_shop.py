@@ -61,6 +61,11 @@ def test_the_synthetic_check_notices_a_read_only_database(shop: LoopbackShop) ->
         assert re.fullmatch(r"cannot buy: .* the database is read-only", check_after("SET GLOBAL read_only = 1"))
     finally:
         assert check_after("SET GLOBAL read_only = 0") == ""
+    shop.php("update_option('woocommerce_cod_settings', ['enabled' => 'no']);")
+    assert shop.ask("/thems-shop-check?payments").json()["payments"] == "no payment method is enabled"
+    assert check_after("DO 0") == "", "jobs do not depend on payments"
+    shop.php("update_option('woocommerce_cod_settings', ['enabled' => 'yes']);")
+    assert shop.ask("/thems-shop-check?payments").json()["payments"] == ""
     response = shop.ask("/thems-shop-check")
     assert response.json()["cart"].endswith("/cart/")
     assert not {"X-Orders", "Set-Cookie"} & {*map(str.title, response.headers)}
@@ -222,6 +227,11 @@ def test_php_sessions_are_shared_between_web_servers(shop: LoopbackShop) -> None
     begin = "ini_set('session.save_path', '/nowhere'); session_id('one'); session_start();"
     shop.php(f"{begin} $_SESSION['points'] = 7;")
     assert shop.php(f"{begin} echo $_SESSION['points'];") == "7"
+
+
+def test_the_sitemap_is_found_although_the_shop_has_no_blog_post(shop: LoopbackShop) -> None:
+    assert shop.php("echo wp_count_posts()->publish;") == "0"
+    assert [shop.ask(path).status_code for path in ("/wp-sitemap.xml", "/wp-sitemap-posts-page-9.xml")] == [200, 404]
 
 
 def test_redirects_are_the_same_with_and_without_the_page_cache(shop: LoopbackShop) -> None:

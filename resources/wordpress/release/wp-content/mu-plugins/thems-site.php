@@ -35,6 +35,10 @@ add_filter('query', static function (mixed $query): mixed {
     return Thems\Site\force_innodb($query);
 });
 
+// Without a blog post, as in most shops, WordPress sends its sitemaps with the status 404. They set it where it is due.
+add_filter('pre_handle_404', static fn(mixed $skip, WP_Query $query): mixed =>
+    $query->get('sitemap') || $query->get('sitemap-stylesheet') ? true : $skip, 10, 2);
+
 // Apache ignores .htaccess. Otherwise, every plugin that flushes the rewrite rules would try to write it.
 add_filter('flush_rewrite_rules_hard', '__return_false');
 
