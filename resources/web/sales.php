@@ -9,14 +9,17 @@
 if (function_exists('get_woocommerce_currency')) {
     $currency = get_woocommerce_currency();
     $no_orders = "'auto-draft', 'trash', 'wc-pending', 'wc-failed', 'wc-cancelled', 'wc-checkout-draft', 'wc-trash'";
+    $tests = "meta_key = '_thems_payu_sandbox'";  // no money moves in PayU's sandbox
     // A refund is stored as a separate order with a negative total.
     $orders = Automattic\WooCommerce\Utilities\OrderUtil::custom_orders_table_usage_is_enabled()
         ? "SELECT id, type, currency, total_amount AS total FROM {$wpdb->prefix}wc_orders
-           WHERE type IN ('shop_order', 'shop_order_refund') AND status NOT IN ($no_orders) AND date_created_gmt >= %s AND date_created_gmt < %s"
+           WHERE type IN ('shop_order', 'shop_order_refund') AND status NOT IN ($no_orders) AND date_created_gmt >= %s AND date_created_gmt < %s
+           AND IF(type = 'shop_order', id, parent_order_id) NOT IN (SELECT order_id FROM {$wpdb->prefix}wc_orders_meta WHERE $tests AND order_id)"
         : "SELECT ID AS id, post_type AS type, c.meta_value AS currency, t.meta_value AS total FROM $wpdb->posts
            LEFT JOIN $wpdb->postmeta t ON t.post_id = ID AND t.meta_key = '_order_total'
            LEFT JOIN $wpdb->postmeta c ON c.post_id = ID AND c.meta_key = '_order_currency'
-           WHERE post_type IN ('shop_order', 'shop_order_refund') AND post_status NOT IN ($no_orders) AND post_date_gmt >= %s AND post_date_gmt < %s";
+           WHERE post_type IN ('shop_order', 'shop_order_refund') AND post_status NOT IN ($no_orders) AND post_date_gmt >= %s AND post_date_gmt < %s
+           AND IF(post_type = 'shop_order', ID, post_parent) NOT IN (SELECT post_id FROM $wpdb->postmeta WHERE $tests)";
     // A deleted product keeps its name in the order. Imported orders may have the product ID 0.
     $items = "SELECT p.meta_value AS id, COALESCE(MAX(product.post_title), MAX(i.order_item_name)) AS title, SUM(q.meta_value) AS pieces FROM o
         JOIN {$wpdb->prefix}woocommerce_order_items i ON i.order_id = o.id AND i.order_item_type = 'line_item' AND o.type = 'shop_order'

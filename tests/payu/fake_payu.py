@@ -13,6 +13,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from datetime import datetime, timedelta, timezone
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 from urllib.parse import parse_qs, urlencode, urlsplit
@@ -229,7 +230,8 @@ class PayU:
         if any(known["extOrderId"] == order["extOrderId"] for known in self.orders.values()):
             return _refusal(400, "ERROR_ORDER_NOT_UNIQUE")
         order_id = f"{secrets.token_hex(5).upper()}{time.strftime('%y%m%d')}GUEST000P01"
-        self.orders[order_id] = {**order, "orderId": order_id, "status": "NEW", "orderCreateDate": NOW}
+        created = datetime.now(timezone(timedelta(hours=1))).isoformat(timespec="milliseconds")
+        self.orders[order_id] = {**order, "orderId": order_id, "status": "NEW", "orderCreateDate": created}
         page = f"{self.url}/pay/?{urlencode({'orderId': order_id, 'token': secrets.token_hex(8)})}"
         data = {"redirectUri": page, "orderId": order_id, "extOrderId": order["extOrderId"], **SUCCESS}
         status, headers, text = _json(302, data)

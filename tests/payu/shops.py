@@ -51,7 +51,8 @@ foreach ($given as $plugin) {
 }"""
 ALL = 'global $wpdb; return $wpdb->get_results("SELECT * FROM {$wpdb->prefix}thems_payu_payments ORDER BY id");'
 # Time passes for the newest order only, so that a test does not pay for the orders of all earlier ones.
-RECONCILE = """global $wpdb; $newest = (int) $wpdb->get_var('SELECT MAX(order_id) FROM wp_thems_payu_payments');
+RECONCILE = """Thems\\PayU\\Restore::carry_over();
+global $wpdb; $newest = (int) $wpdb->get_var('SELECT MAX(order_id) FROM wp_thems_payu_payments');
 $never = Thems\\PayU\\Payments::NEVER;
 $wpdb->query("UPDATE wp_thems_payu_payments SET ask_at = IF(order_id = $newest AND ask_at < $never, 0, $never)");
 do_action('thems_payu_reconcile');"""

@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from tests.payu.fake_payu import PayU
+from tests.payu.restores import Restores, restoring
 from tests.payu.shops import Shop, describe_keys
 from tests.support.sampling import WHOLE, count_examples
 
@@ -48,6 +49,7 @@ EVENTS = {
     "start_payment": 3, "pay": 6, "pay_late": 2, "set_status": 6, "set_total": 2, "set_method": 1, "refund": 5,
     "delete_refund": 1, "pay_back": 2, "remove": 0.5, "restore": 2, "configure": 1, "advance_at_payu": 2,
     "refund_in_panel": 2, "end_refund": 3, "deliver": 5, "reconcile": 1, "audit": 3,
+    "back_up": 2, "restore_database": 2,
 }  # fmt: skip
 STEPS = 20
 
@@ -59,10 +61,13 @@ class ImpossibleError(Exception):
 class History:
     """Random events for one order of 100 PLN. PayU's notifications arrive only when an event delivers them."""
 
-    def __init__(self, shop: Shop, payu: PayU, seed: int) -> None:
+    def __init__(self, shop: Shop, payu: PayU, restores: Restores, seed: int) -> None:
         self.shop, self.payu, self.pos = shop, payu, payu.points_of_sale["300749"]
         self.random, self.trace, self.seen = random.Random(seed), [f"seed {seed}"], Counter[str]()
+        self.restores, self.backups = restores, [restores.back_up()]
+        self.pages, self.confirmed, self.has_lost_site = set[str](), set[str](), False  # by PayU's order ID
         self.order_id, self.asked_back = shop.ask_quickly(CREATE), 0  # asked_back: what staff told PayU to refund
+        self.highest_id = self.order_id
         self.pos.collects, self.pos.captures_partly = (
             self.choose([True, False, False]),
             self.choose([True, True, False]),
@@ -101,6 +106,9 @@ class History:
         ours = (one for one in self.payu.orders.values() if one["extOrderId"].startswith(f"{self.order_id}-"))
         return [one["orderId"] for one in ours if one["status"] in statuses]
 
+    def list_known(self) -> set[str]:
+        return {row["payu_id"] for row in self.restores.session.query("SELECT payu_id FROM wp_thems_payu_payments")}
+
     def list_refunds(self) -> list[tuple[str, dict[str, str]]]:
         return [(one, refund) for one in self.list_payments("COMPLETED") for refund in self.payu.refunds.get(one, [])]
 
@@ -108,18 +116,18 @@ class History:
 
     def start_payment(self) -> None:
         self.edit(START)
+        self.pages |= self.list_known()
 
     def pay(self, statuses: tuple[str, ...] = OPEN) -> str:
         """Pay any payment whose page the buyer has seen."""
-        seen = self.shop.ask_quickly("return $GLOBALS['wpdb']->get_col('SELECT payu_id FROM wp_thems_payu_payments');")
-        self.payu.pay(chosen := self.choose([one for one in self.list_payments(*statuses) if one in seen]))
+        self.payu.pay(chosen := self.choose([one for one in self.list_payments(*statuses) if one in self.pages]))
         return str(chosen)
 
     def pay_late(self) -> None:
         """Let the bank complete a cancelled payment. The shop no longer polls it, so the notification must arrive."""
         chosen = self.pay(("CANCELED",))
         self.repair()
-        assert self.payu.notify(chosen) == 200
+        assert self.payu.notify(chosen) in (200, 202)
 
     # Staff in the shop
 
@@ -180,16 +188,43 @@ class History:
 
     def deliver(self) -> None:
         """Deliver any notification, in any order and any number of times."""
-        assert self.payu.deliver(*self.choose(self.payu.unsent)) in (200, 403, 404, 422, 503)
+        one, body = self.choose(self.payu.unsent)
+        answer = self.payu.deliver(one, body)
+        assert answer in (200, 202, 403, 404, 422, 503)
+        if answer == 200 and re.search(rf'"status": "(COMPLETED|{HELD})"', body.decode()):
+            self.confirmed.add(one)
 
     def reconcile(self) -> None:
         self.shop.reconcile()
+
+    # The operator
+
+    def back_up(self) -> None:
+        self.backups.append(self.restores.back_up())
+
+    def restore_database(self) -> None:
+        """Restore any backup, also one that an earlier restore has gone back behind. The site may be lost."""
+        is_lost = self.choose([False, False, True])
+        self.restores.restore(self.backups[self.choose([*range(len(self.backups))][-3:])], is_lost)
+        self.has_lost_site |= is_lost
+        self.seen["restores"] += 1
+        new = self.shop.ask_quickly(CREATE)
+        assert new > self.highest_id, f"an order number is used twice: {' '.join(self.trace)}"
+        self.highest_id = new
+
+    def resend(self) -> None:
+        """PayU resends what was never answered with 200. Only after the loss of a site may the shop depend on that."""
+        self.shop.ask_quickly("Thems\\PayU\\Restore::carry_over();")
+        for one in {*self.list_payments("COMPLETED", HELD)} - self.confirmed - self.list_known():
+            self.payu.notify(one)
 
     # The invariant
 
     def audit(self) -> None:
         """With the right keys and PayU at work, one run of reconciliation must make the order true, or flag it."""
         self.repair()
+        if self.has_lost_site:
+            self.resend()
         self.reconcile()
         shown, completed = self.shop.ask_quickly(SHOWN, self.order_id), self.list_payments("COMPLETED")
         paid_back = sum(map(self.payu.count_paid_back, completed))
@@ -216,15 +251,17 @@ def test_the_books_match_or_the_order_is_flagged(shop: Shop, payu: PayU, batch: 
     plugin.write_text(CUSTOM_STATUS)
     first, failures = int(os.environ.get("THEMS_SEED") or (random.randrange(10**9) if WHOLE else 0)), []
     for seed in range(first + batch, first + count_examples(40), BATCHES):
-        history = History(shop, payu, seed)
-        try:
-            history.run()
-        except AssertionError as error:
-            failures.append(str(error))
+        with restoring(shop) as restores:
+            history = History(shop, payu, restores, seed)
+            try:
+                history.run()
+            except AssertionError as error:
+                failures.append(str(error))
         seen += history.seen
     plugin.unlink()
     history.pos.collects, history.pos.captures_partly = False, True
     print(f"audits: {dict(seen)}")
     assert not failures, "\n\n".join(sorted(failures, key=len)[:3])
     assert seen["agrees, with money"]
+    assert seen["restores"]
     assert "PHP Fatal" not in shop.logs

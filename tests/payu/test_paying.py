@@ -223,3 +223,24 @@ def test_a_payu_outage_at_checkout_keeps_the_cart(payu: PayU, buyer: Buyer, faul
     assert "scarf" in buyer.cart()
     payu.faults.clear()
     assert payu_order(buyer.order()), "the same buyer can order a moment later"
+
+
+def test_the_synthetic_check_learns_whether_a_payment_could_start(shop: Shop, payu: PayU) -> None:
+    def find_problem() -> str:
+        forget = "delete_transient('thems_payu_health');"
+        return str(shop.ask_quickly(f"{forget} return apply_filters('thems_payment_problem', '');"))
+
+    assert find_problem() == ""
+    payu.is_down = True
+    assert find_problem() == "PayU does not respond"
+    payu.is_down = False
+    shop.configure(points_of_sale=[{**row, "client_secret": "wrong"} for row in describe_keys(payu)])
+    assert find_problem() == "PayU rejects the shop's keys"
+    shop.configure(points_of_sale=[])
+    assert find_problem() == "PayU has no point of sale for EUR"
+    shop.configure(points_of_sale=describe_keys(payu))
+    payu.asked.clear()
+    shop.ask_quickly(
+        "delete_transient('thems_payu_health'); foreach ([1, 2, 3] as $_) apply_filters('thems_payment_problem', '');"
+    )
+    assert len([call for call in payu.asked if "paymethods" in call]) == 1, "the check is public"

@@ -53,7 +53,6 @@ def test_the_settings_page_does_not_reveal_secrets(shop: Shop, payu: PayU, owner
     assert "Your settings have been saved" in owner.post(after_test, form, timeout=120).text
     assert shop.ask(STORED) == before, "empty fields must keep the stored values"
     for currency, reason in {
-        "EUR": "Another one",
         "LEI": '"LEI" is not a currency',
         "JPY": "JPY is not offered",
     }.items():
@@ -61,6 +60,8 @@ def test_the_settings_page_does_not_reveal_secrets(shop: Shop, payu: PayU, owner
         another = {f"{FORM}_points_of_sale[4][{name}]": value for name, value in row.items()}
         text = owner.post(shop.url + PAGE, {**form, **another}, timeout=120).text
         assert f"The point of sale 7 was not saved. {reason}" in html.unescape(text)
+    twice = {name.replace("[0]", "[4]"): value or "a" for name, value in form.items() if "[0]" in name}
+    assert "Another one has the same POS ID" in owner.post(shop.url + PAGE, {**form, **twice}, timeout=120).text
     assert shop.ask(STORED) == before
 
 

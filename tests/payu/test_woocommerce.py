@@ -11,7 +11,7 @@ import pytest
 
 from tests.payu.fake_payu import PayU
 from tests.payu.orders import make_order, number, state
-from tests.payu.shops import Shop, found
+from tests.payu.shops import Shop, describe_keys, found
 from thems_jobs.ops.shop.php_scripts import build_php_script, read_with_wordpress
 
 pytestmark = pytest.mark.woocommerce
@@ -395,3 +395,54 @@ def test_the_daily_report_has_revenue_sales_and_stuck_payments(shop: Shop, payu:
     assert sales()["spans"][0]["turnover"] == before["spans"][0]["turnover"] + 59
     shop.reconcile()
     assert sales()["hanging"] == before["hanging"] + 1, "PayU has not paid that refund"
+
+
+def test_the_pay_link_collects_the_rest_of_a_total_that_was_raised(shop: Shop, payu: PayU) -> None:
+    order = payu.orders[make_order(shop, payu, total=100)]
+    shop.ask("$order = wc_get_order($given); $order->set_total(120); $order->save();", number(order))
+    payu.pay(order["orderId"])
+    become(shop, order, "pending")
+    assert problems(shop, order) == ["total"]
+    link = shop.ask("return wc_get_order($given)->get_checkout_payment_url();", number(order))
+    assert "only for the remaining 20.00 EUR" in shop.administrator().get(link, timeout=120).text
+    shop.ask("WC()->payment_gateways()->payment_gateways()['thems_payu']->process_payment($given);", number(order))
+    rest = payu.newest()
+    assert (rest["totalAmount"], [line["unitPrice"] for line in rest["products"]]) == ("2000", ["2000"])
+    payu.pay(rest["orderId"])
+    assert (status(shop, order), problems(shop, order)) == ("processing", [])
+    refund = "return wc_create_refund(['order_id' => $given, 'amount' => 120, 'refund_payment' => true])->errors;"
+    assert "Refund at most 100.00 EUR at a time" in str(shop.ask(refund, number(order)))
+
+
+def test_a_capture_in_payus_panel_is_flagged_because_it_may_be_partial(shop: Shop, payu: PayU) -> None:
+    order = paid_order(shop, payu, currency="PLN")
+    payu.become(order["orderId"], "COMPLETED")
+    assert problems(shop, order) == ["capture-unknown"]
+
+
+def test_a_retired_point_of_sale_still_serves_its_payments(shop: Shop, payu: PayU) -> None:
+    old = payu.orders[make_order(shop, payu)]
+    payu.open("300750", "EUR")
+    try:
+        shop.configure(points_of_sale=describe_keys(payu))
+        assert payu.orders[make_order(shop, payu)]["merchantPosId"] == "300750"
+        payu.pay(old["orderId"])
+        shop.ask("wc_create_refund(['order_id' => $given, 'amount' => 9, 'refund_payment' => true]);", number(old))
+        assert (status(shop, old), payu.count_paid_back(old["orderId"])) == ("processing", 900)
+        settings = f"{shop.url}/wp-admin/admin.php?page=wc-settings&tab=checkout&section=thems_payu"
+        assert shop.administrator().get(settings, timeout=120).text.count("Retired: a later row") == 1
+    finally:
+        del payu.points_of_sale["300750"]
+        shop.configure(points_of_sale=describe_keys(payu))
+
+
+def test_sales_leave_out_sandbox_orders(shop: Shop, payu: PayU) -> None:
+    asked = {"spans": [[int(time.time()) - 86_400, int(time.time()) + 86_400]], "paths": []}
+    before = run_web_script(shop, "sales.php", asked)["spans"]
+    shop.configure(mode="sandbox")
+    try:
+        order = paid_order(shop, payu)
+        shop.ask("wc_create_refund(['order_id' => $given, 'amount' => 9, 'refund_payment' => true]);", number(order))
+    finally:
+        shop.configure(mode="live")
+    assert run_web_script(shop, "sales.php", asked)["spans"] == before

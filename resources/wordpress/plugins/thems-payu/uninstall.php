@@ -13,6 +13,7 @@ delete_option( 'woocommerce_thems_payu_settings' );
 delete_option( 'thems_payu_hanging' );
 delete_option( 'thems_payu_methods' );
 delete_option( 'thems_payu_removed' );
+delete_option( 'thems_payu_restore' );
 wp_clear_scheduled_hook( 'thems_payu_reconcile' );
 foreach ( array( 'woocommerce_thems_payu_', 'thems_payu_lock_', '_transient_thems_payu_', '_transient_timeout_thems_payu_' ) as $thems_payu_start ) {
 	$wpdb->query( $wpdb->prepare( "DELETE FROM $wpdb->options WHERE option_name LIKE %s", $wpdb->esc_like( $thems_payu_start ) . '%' ) );

@@ -21,9 +21,10 @@ final class Checkout {
 	 * @param string $amount   The total, such as 19.99.
 	 * @param string $currency ISO 4217 code.
 	 * @param array  $details  Fields of PayU's order request: at least `description`, `customerIp` and `products`.
+	 * @param bool   $is_rest  Whether the amount is what remains after the captured payments.
 	 * @throws Failure If PayU is unreachable, or no point of sale accepts this currency.
 	 */
-	public static function start( int $order_id, string $amount, string $currency, array $details ): string {
+	public static function start( int $order_id, string $amount, string $currency, array $details, bool $is_rest = false ): string {
 		$pos = Settings::for_currency( $currency );
 		if ( null === $pos ) {
 			throw new Failure( Failure::UNAUTHORISED, "There is no point of sale for $currency." );
@@ -31,9 +32,9 @@ final class Checkout {
 		$units = Money::to_units( $amount, $currency );
 		return Lock::hold(
 			$order_id,
-			static function () use ( $order_id, $pos, $units, $details ): string {
+			static function () use ( $order_id, $pos, $units, $details, $is_rest ): string {
 				foreach ( Payments::of_order( $order_id ) as $former ) {
-					if ( ! self::cancel_attempt( $former ) ) {
+					if ( ! ( $is_rest && $former->is_captured() ) && ! self::cancel_attempt( $former ) ) {
 						return Plugin::orders()->page_after( $former );
 					}
 				}

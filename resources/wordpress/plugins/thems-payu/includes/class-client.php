@@ -34,13 +34,22 @@ final class Client {
 	private $url;
 
 	/**
+	 * The timeout per request, in seconds.
+	 *
+	 * @var int
+	 */
+	private $timeout_s;
+
+	/**
 	 * Create a client for a point of sale.
 	 *
-	 * @param Point_Of_Sale $pos The point of sale.
+	 * @param Point_Of_Sale $pos       The point of sale.
+	 * @param int           $timeout_s The timeout per request.
 	 */
-	public function __construct( Point_Of_Sale $pos ) {
-		$this->pos = $pos;
-		$this->url = Settings::url( $pos->mode );
+	public function __construct( Point_Of_Sale $pos, int $timeout_s = self::TIMEOUT_S ) {
+		$this->pos       = $pos;
+		$this->url       = Settings::url( $pos->mode );
+		$this->timeout_s = $timeout_s;
 	}
 
 	/**
@@ -182,7 +191,7 @@ final class Client {
 			"$this->url/api/v2_1/$path",
 			array(
 				'method'      => $method,
-				'timeout'     => self::TIMEOUT_S,
+				'timeout'     => $this->timeout_s,
 				'redirection' => 0, // PayU responds with a 302 meant for the buyer; the JSON is in its body.
 				'headers'     => array(
 					'Authorization' => "Bearer $token",
@@ -207,7 +216,7 @@ final class Client {
 		$answer = wp_remote_post(
 			"$this->url/pl/standard/user/oauth/authorize",
 			array(
-				'timeout' => self::TIMEOUT_S,
+				'timeout' => $this->timeout_s,
 				'body'    => array(
 					'grant_type'    => 'client_credentials',
 					'client_id'     => $this->pos->client_id,

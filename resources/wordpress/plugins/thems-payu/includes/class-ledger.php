@@ -73,6 +73,14 @@ final class Ledger {
 	}
 
 	/**
+	 * Return what the buyer still owes after paying a part, in hundredths; otherwise 0.
+	 */
+	public function get_rest(): int {
+		$is_part = $this->kept > 0 && $this->has_one_currency() && ! $this->is_covered();
+		return $is_part ? $this->order->total - $this->order->refunded - $this->kept : 0;
+	}
+
+	/**
 	 * Whether a payment is open although the order does not need it.
 	 *
 	 * @param Payment $payment One of the order's payments.
@@ -85,7 +93,7 @@ final class Ledger {
 			in_array( $order->stage, array( Order_State::GONE, Order_State::CLOSED ), true )
 			|| ( ! $order->is_ours && Order_State::PENDING !== $order->stage )
 			|| ( Order_State::PAID === $order->stage && $order->total <= 0 )
-			|| $this->kept > 0
+			|| ( $this->kept > 0 && $payment->units > $this->get_rest() )
 			|| current( array_merge( $held, $open ) )->id !== $payment->id
 		);
 	}
@@ -166,7 +174,7 @@ final class Ledger {
 				return array( Problems::TWICE, $kept );
 			} elseif ( $unpaid_refunds > $order->tolerance ) {
 				return array( Problems::REFUND, min( $kept, $unpaid_refunds ) );
-			} elseif ( in_array( $order->stage, array( Order_State::CLOSED, Order_State::PENDING ), true ) ) {
+			} elseif ( Order_State::CLOSED === $order->stage || ( Order_State::PENDING === $order->stage && 0 === $this->get_rest() ) ) {
 				return array( Problems::CANCELED, $kept );
 			}
 		}

@@ -69,7 +69,7 @@ final class Methods {
 		$languages = array_unique( array_map( array( self::class, 'get_language' ), array_merge( array( get_locale() ), get_available_languages() ) ) );
 		foreach ( Settings::points_of_sale() as $pos ) {
 			$key = "$pos->mode $pos->id";
-			if ( Settings::mode() !== $pos->mode || ( $cache[ $key ]['at'] ?? 0 ) > time() - $max_age_s ) {
+			if ( Settings::mode() !== $pos->mode || Settings::is_retired( $pos ) || ( $cache[ $key ]['at'] ?? 0 ) > time() - $max_age_s ) {
 				continue;
 			}
 			try {

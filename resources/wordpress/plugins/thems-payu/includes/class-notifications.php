@@ -10,7 +10,7 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Handles notifications. PayU resends each until it gets HTTP 200, so that status is returned if and only if the
+ * Handles notifications. PayU resends each until it gets HTTP 200, so that status is returned only if the
  * notification was processed.
  */
 final class Notifications {
@@ -115,7 +115,7 @@ final class Notifications {
 	 */
 	private static function hear_order( Point_Of_Sale $pos, array $order ): \WP_REST_Response {
 		$report  = new Report( $order );
-		$payment = self::find_payment( $pos, 'reference', $order['extOrderId'] ?? null );
+		$payment = self::find_payment( $pos, 'reference', $order['extOrderId'] ?? null ) ?? Restore::adopt( $pos, $order['orderId'] ?? null );
 		if ( null === $payment || Report::ANOTHER === $report->follows( $payment ) ) {
 			return self::answer( 404, 'unknown order' );
 		}
@@ -132,7 +132,15 @@ final class Notifications {
 			}
 		}
 		Payments::change( $payment, array( 'notified_at' => time() ) );
-		return self::answer( 200, $follows );
+
+		/**
+		 * How long a new row may be lost with the site. PayU has no list of payments, so until then it must keep its
+		 * notification: it resends one that was answered with any status but 200.
+		 *
+		 * @param int $seconds The recovery point objective; 0 to confirm every notification at once.
+		 */
+		$may_be_lost = $payment->created_at > time() - (int) apply_filters( 'thems_payu_unconfirmed_s', 0 );
+		return self::answer( $may_be_lost && in_array( $report->status, Payment::FUNDED, true ) ? 202 : 200, $follows );
 	}
 
 	/**
@@ -143,7 +151,7 @@ final class Notifications {
 	 */
 	private static function hear_refund( Point_Of_Sale $pos, array $body ): \WP_REST_Response {
 		$refund  = new Refund( (array) $body['refund'] );
-		$payment = self::find_payment( $pos, 'payu_id', $body['orderId'] ?? null );
+		$payment = self::find_payment( $pos, 'payu_id', $body['orderId'] ?? null ) ?? Restore::adopt( $pos, $body['orderId'] ?? null );
 		if ( null === $payment ) {
 			return self::answer( 404, 'unknown order' );
 		}
@@ -154,6 +162,7 @@ final class Notifications {
 			return self::answer( 422, 'amount' );
 		}
 		Settlement::learn_refunds( $payment, array( $refund ) );
+		Payments::change( $payment, array( 'notified_at' => time() ) );
 		return self::answer( 200, 'refund' );
 	}
 

@@ -24,6 +24,16 @@ final class Payments {
 	public const NEVER = 2147483647;
 
 	/**
+	 * The `asked_at` of a payment whose status and refunds must be fetched again, even if it is settled.
+	 */
+	public const RECHECK = 1;
+
+	/**
+	 * Added to the order ID of a payment that must never be linked to an order with that ID.
+	 */
+	public const WITHOUT_ORDER = 10 ** 15;
+
+	/**
 	 * When an open payment counts as stuck. PayU gives buyers a day, and banks may take another.
 	 */
 	public const STUCK_AFTER_S = 2 * 86400;
@@ -117,13 +127,10 @@ final class Payments {
 	 * @throws Failure If the insert fails.
 	 */
 	public static function add( int $order_id, Point_Of_Sale $pos, int $units, int $valid_s ): Payment {
-		global $wpdb;
-		$reference = $order_id . '-' . bin2hex( random_bytes( 8 ) );
-		$wpdb->insert(
-			self::table(),
+		return self::insert(
 			array(
 				'order_id'    => $order_id,
-				'reference'   => $reference,
+				'reference'   => $order_id . '-' . bin2hex( random_bytes( 8 ) ),
 				'pos_id'      => $pos->id,
 				'mode'        => $pos->mode,
 				'units'       => $units,
@@ -133,9 +140,21 @@ final class Payments {
 				'ask_at'      => time() + Reconciliation::FIRST_AFTER_S,
 			)
 		);
-		$made = self::find( 'reference', $reference );
+	}
+
+	/**
+	 * Insert a row unless its reference is known, and return the payment with that reference.
+	 *
+	 * @param array $row The values by column. The names must not come from outside.
+	 * @throws Failure If the insert fails.
+	 */
+	public static function insert( array $row ): Payment {
+		global $wpdb;
+		$columns = implode( ' = %s, ', array_keys( $row ) ) . ' = %s';
+		$wpdb->query( $wpdb->prepare( 'INSERT INTO ' . self::table() . " SET $columns ON DUPLICATE KEY UPDATE id = id", array_values( $row ) ) ); // phpcs:ignore WordPress.DB -- The names are constants.
+		$made = self::find( 'reference', $row['reference'] );
 		if ( null === $made ) {
-			throw new Failure( Failure::DATABASE, "A payment of order $order_id could not be recorded." );
+			throw new Failure( Failure::DATABASE, "Payment {$row['reference']} could not be recorded." );
 		}
 		return $made;
 	}
@@ -251,6 +270,45 @@ final class Payments {
 	 */
 	public static function mark_due( Payment $payment ): void {
 		self::change( $payment, array( 'ask_at' => random_int( 1, 1000000 ) ) );
+	}
+
+	/**
+	 * Have reconciliation fetch a payment's status and refunds before those of any other.
+	 *
+	 * @param Payment $payment The payment.
+	 */
+	public static function recheck( Payment $payment ): void {
+		self::change( $payment, array( 'ask_at' => 0 ) + ( '' === $payment->payu_id ? array() : array( 'asked_at' => self::RECHECK ) ) );
+	}
+
+	/**
+	 * Have reconciliation fetch all recent payments again, newest first. A capture since then may have been partial.
+	 *
+	 * @param int $age_s The age of the oldest.
+	 * @throws Failure If the update fails.
+	 */
+	public static function recheck_recent( int $age_s ): void {
+		global $wpdb;
+		// phpcs:disable WordPress.DB.PreparedSQL -- The table's name is a constant.
+		$table  = self::table();
+		$recent = $wpdb->prepare( "payu_id <> '' AND created_at >= %d", time() - $age_s );
+		$sql    = array( $wpdb->prepare( "UPDATE $table SET asked_at = %d, ask_at = %d - LEAST(created_at, %d) WHERE $recent", self::RECHECK, time(), time() ) );
+		foreach ( array_filter( array_column( Settings::points_of_sale(), 'id' ), array( self::class, 'has_manual_capture' ) ) as $pos_id ) {
+			$sql[] = $wpdb->prepare( "UPDATE $table SET unsure = 1 WHERE $recent AND status <> 'COMPLETED' AND pos_id = %s", $pos_id );
+		}
+		// phpcs:enable
+		if ( in_array( false, array_map( array( $wpdb, 'query' ), $sql ), true ) ) {
+			throw new Failure( Failure::DATABASE, 'The recent payments could not be marked as due.' );
+		}
+	}
+
+	/**
+	 * Whether the shop has ever captured a payment at a point of sale. PayU's API does not show that setting.
+	 *
+	 * @param string $pos_id The POS ID.
+	 */
+	public static function has_manual_capture( string $pos_id ): bool {
+		return array() !== self::read( 'WHERE pos_id = %s AND capture_units > 0 LIMIT 1', $pos_id );
 	}
 
 	/**

@@ -28,6 +28,7 @@ final class Plugin {
 		Notifications::start();
 		Return_Page::start();
 		Reconciliation::start();
+		Health::start();
 	}
 
 	/**

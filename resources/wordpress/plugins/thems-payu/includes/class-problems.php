@@ -52,7 +52,7 @@ final class Problems {
 			/* translators: %s: an amount with its currency. */
 			self::CANCELED        => __( 'The buyer has paid %s, but the order is cancelled or not marked as paid. Set it to "Processing", or pay the money back.', 'thems-payu' ),
 			/* translators: %s: an amount with its currency. */
-			self::GONE            => __( 'The buyer has paid %s for an order that has been deleted. Restore the order, or pay the money back.', 'thems-payu' ),
+			self::GONE            => __( 'The buyer has paid %s for an order that was deleted, or lost in a restore. Bring the order back, or pay the money back.', 'thems-payu' ),
 			/* translators: %s: an amount with its currency. */
 			self::TWICE           => __( 'The order was paid twice. Pay %s back.', 'thems-payu' ),
 			/* translators: %s: an amount with its currency. */
@@ -62,7 +62,7 @@ final class Problems {
 			/* translators: %s: an amount with its currency. */
 			self::CAPTURE         => __( 'The order is marked as paid, but %s is only authorised. The shop keeps trying to capture it. If PayU refuses a partial capture, restore the total, then refund the difference.', 'thems-payu' ),
 			/* translators: %s: an amount with its currency. */
-			self::CAPTURE_UNKNOWN => __( 'PayU did not confirm the partial capture of %s. Check the captured amount in PayU\'s panel.', 'thems-payu' ),
+			self::CAPTURE_UNKNOWN => __( 'PayU has not confirmed that exactly %s was captured. Check the captured amount in PayU\'s panel.', 'thems-payu' ),
 			/* translators: %s: an amount with its currency. */
 			self::VOID            => __( 'PayU still holds %s that the order does not need. The shop keeps trying to void it.', 'thems-payu' ),
 			/* translators: %s: an amount with its currency. */

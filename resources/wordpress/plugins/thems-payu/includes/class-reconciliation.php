@@ -66,6 +66,7 @@ final class Reconciliation {
 	 * Reconcile the payments that are due, count the stuck ones, and refresh the cached payment methods.
 	 */
 	public static function run(): void {
+		Restore::carry_over();
 		$deadline = time() + self::MAX_RUN_S;
 		foreach ( Payments::list_due( self::MAX_PAYMENTS ) as $payment ) {
 			if ( time() > $deadline || ! self::reconcile( $payment ) ) {
@@ -84,7 +85,9 @@ final class Reconciliation {
 	public static function schedule( Payment $payment ): int {
 		$last  = max( $payment->asked_at, $payment->created_at );
 		$age_s = $last - $payment->created_at;
-		if ( ! $payment->is_settled ) {
+		if ( Payments::RECHECK === $payment->asked_at ) {
+			$next = 0;
+		} elseif ( ! $payment->is_settled ) {
 			$is_urgent = '' !== $payment->error || $payment->is_captured();
 			$next      = $is_urgent ? 0 : $last + min( $age_s, Payment::HELD === $payment->status ? HOUR_IN_SECONDS : DAY_IN_SECONDS );
 			$next      = $payment->valid_until > $last ? min( $next, $payment->valid_until ) : $next;
@@ -114,7 +117,8 @@ final class Reconciliation {
 			} catch ( Failure $failure ) {
 				Log::write( 'warning', "Payment $payment->reference could not be polled: " . $failure->getMessage() );
 				$is_reachable = Failure::UNREACHABLE !== $failure->reason;
-				if ( in_array( $failure->reason, array( Failure::UNAUTHORISED, Failure::REFUSED ), true ) ) {
+				$must_retry   = Payments::RECHECK === $payment->asked_at && 404 !== $failure->getCode();
+				if ( ! $must_retry && in_array( $failure->reason, array( Failure::UNAUTHORISED, Failure::REFUSED ), true ) ) {
 					Payments::change( $payment, array( 'asked_at' => time() ) ); // An early retry would not help.
 				}
 			}

@@ -34,7 +34,7 @@ final class Report {
 	 *
 	 * @var string
 	 */
-	private $reference;
+	public $reference;
 
 	/**
 	 * The POS ID.

@@ -58,17 +58,28 @@ final class Settings {
 	}
 
 	/**
-	 * Return the point of sale that takes new payments in a currency, or null.
+	 * Return the point of sale that takes new payments in a currency, or null. Of several, it is the last:
+	 * the earlier ones are retired, and only serve the payments that they have.
 	 *
 	 * @param string $currency ISO 4217 code.
 	 */
 	public static function for_currency( string $currency ): ?Point_Of_Sale {
-		foreach ( self::points_of_sale() as $pos ) {
+		foreach ( array_reverse( self::points_of_sale() ) as $pos ) {
 			if ( $pos->currency === $currency && self::mode() === $pos->mode && Money::is_supported( $currency ) ) {
 				return $pos;
 			}
 		}
 		return null;
+	}
+
+	/**
+	 * Whether a later point of sale has taken over the currency of this one.
+	 *
+	 * @param Point_Of_Sale $pos A configured point of sale.
+	 */
+	public static function is_retired( Point_Of_Sale $pos ): bool {
+		$is_alike = static fn( Point_Of_Sale $one ): bool => $one->mode === $pos->mode && $one->currency === $pos->currency;
+		return array_slice( array_column( array_filter( self::points_of_sale(), $is_alike ), 'id' ), -1 ) !== array( $pos->id );
 	}
 
 	/**

@@ -59,7 +59,7 @@ final class Settlement {
 	public static function ask( Payment $payment ): Payment {
 		$report  = new Report( Client::of( $payment )->fetch_order( $payment->payu_id ) );
 		$follows = $report->follows( $payment );
-		$changes = array( 'asked_at' => time() );
+		$changes = array( 'asked_at' => Payments::RECHECK === $payment->asked_at ? Payments::RECHECK : time() );
 		if ( Report::MISMATCH === $follows && $report->units > 0 && in_array( $report->status, Payment::FUNDED, true ) ) {
 			$changes['units']    = $report->units;
 			$changes['currency'] = $report->currency;
@@ -82,11 +82,14 @@ final class Settlement {
 	 * @param Payment $payment The payment.
 	 */
 	public static function refresh( Payment $payment ): Payment {
-		if ( ! $payment->is_settled && '' !== $payment->payu_id ) {
+		$is_recheck = Payments::RECHECK === $payment->asked_at;
+		if ( ( $is_recheck || ! $payment->is_settled ) && '' !== $payment->payu_id ) {
 			$payment = self::ask( $payment );
 		}
 		if ( Payment::COMPLETED === $payment->status ) {
 			self::learn_refunds( $payment, Client::of( $payment )->fetch_refunds( $payment->payu_id ) );
+		}
+		if ( $is_recheck || Payment::COMPLETED === $payment->status ) {
 			Payments::change( $payment, array( 'asked_at' => time() ) );
 		}
 		return Payments::find( 'id', $payment->id );
@@ -175,6 +178,8 @@ final class Settlement {
 	 * @param string  $follows The outcome: a constant of Report.
 	 */
 	private static function settle( Payment $payment, Report $report, string $follows ): void {
+		// A capture in PayU's panel may be partial, and PayU's order does not show that.
+		$is_from_panel    = Payment::HELD === $payment->status && Report::PAID === $follows && 0 === $payment->capture_units;
 		$payment->payu_id = $report->payu_id;
 		$payment->status  = $report->status;
 		Payments::mark_due( $payment );
@@ -183,6 +188,7 @@ final class Settlement {
 			array(
 				'payu_id' => $report->payu_id,
 				'status'  => $report->status,
+				'unsure'  => (int) ( $payment->is_unsure || $is_from_panel ),
 			)
 		);
 		if ( Report::PAID === $follows ) {

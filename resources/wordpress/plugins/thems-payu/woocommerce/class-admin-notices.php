@@ -94,7 +94,7 @@ final class Admin_Notices {
 	 */
 	private static function show_problem( Payment $payment ): void {
 		$order   = wc_get_order( $payment->order_id );
-		$name    = $order instanceof \WC_Order ? $order->get_order_number() : (string) $payment->order_id;
+		$name    = $order instanceof \WC_Order ? $order->get_order_number() : (string) ( $payment->order_id % Payments::WITHOUT_ORDER );
 		$buttons = self::render_button( $payment, 'done', __( 'Done', 'thems-payu' ) );
 		if ( in_array( $payment->problem, Problems::REFUNDABLE, true ) ) {
 			/* translators: %s: an amount with its currency. */

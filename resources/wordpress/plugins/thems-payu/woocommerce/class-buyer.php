@@ -27,6 +27,7 @@ final class Buyer {
 	public static function start(): void {
 		add_filter( 'woocommerce_thankyou_order_received_text', array( self::class, 'thanks' ), 10, 2 );
 		add_filter( 'the_content', array( self::class, 'add_notice' ), 20 );
+		add_action( 'before_woocommerce_pay_form', array( self::class, 'show_rest' ) );
 	}
 
 	/**
@@ -94,6 +95,19 @@ final class Buyer {
 		}
 		$text = self::translate( $asked[1], static fn(): string => self::describe( $asked[0] ) );
 		return ( '' === $text ? '' : wc_print_notice( esc_html( $text ), 'error', array(), true ) ) . $content;
+	}
+
+	/**
+	 * Say on an order's payment page that a part of its total is paid.
+	 *
+	 * @param \WC_Order $order The order.
+	 */
+	public static function show_rest( $order ): void {
+		$rest = Woo_Orders::read_ledger( $order->get_id() )->get_rest();
+		if ( $rest > 0 ) {
+			/* translators: %s: an amount with its currency. */
+			wc_print_notice( esc_html( sprintf( __( 'You have paid a part of this order. PayU will ask only for the remaining %s.', 'thems-payu' ), Money::format( $rest, $order->get_currency() ) ) ), 'notice' );
+		}
 	}
 
 	/**

@@ -45,7 +45,7 @@ final class Connection_Test {
 	 * @return array[]
 	 */
 	private static function run(): array {
-		$found = array_map( array( self::class, 'ask_payu' ), Settings::points_of_sale() );
+		$found = array_map( array( self::class, 'ask_payu' ), array_values( array_filter( Settings::points_of_sale(), static fn( Point_Of_Sale $pos ): bool => ! Settings::is_retired( $pos ) ) ) );
 		if ( null === Settings::for_currency( get_woocommerce_currency() ) ) {
 			/* translators: 1: a currency, 2: Sandbox or Live. */
 			$found[] = array( 'error', sprintf( __( 'Buyers cannot pay in %1$s, the shop\'s currency: it has no usable point of sale in the mode "%2$s".', 'thems-payu' ), get_woocommerce_currency(), Settings_Page::list_modes()[ Settings::mode() ] ) );

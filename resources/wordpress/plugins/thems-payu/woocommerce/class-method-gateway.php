@@ -239,11 +239,22 @@ class Method_Gateway extends \WC_Payment_Gateway {
 		}
 		Reservation::reserve( $order );
 		$details = Buyer::translate( $locale, static fn(): array => Order_Request::build( $order, $locale, $method ) );
-		$address = Checkout::start( $order_id, (string) $order->get_total(), $order->get_currency(), $details );
+		$rest    = Woo_Orders::read_ledger( $order_id )->get_rest();
+		if ( $rest > 0 ) {
+			$details['products'] = array(
+				array(
+					'name'      => $details['description'],
+					'unitPrice' => (string) $rest,
+					'quantity'  => '1',
+				),
+			);
+		}
+		$address = Checkout::start( $order_id, $rest > 0 ? Money::format( $rest ) : (string) $order->get_total(), $order->get_currency(), $details, $rest > 0 );
 
 		$order = Woo_Orders::load( $order_id ); // An earlier attempt may have been paid just now.
 		if ( $order->needs_payment() ) {
 			$order->set_status( 'pending' ); // A failed order reserves no stock, and its payments are voided.
+			$order->set_date_paid( $rest > 0 ? null : $order->get_date_paid() ); // Then the rest completes it.
 			$order->update_meta_data( '_' . Buyer::LOCALE, $locale );
 			Sandbox::mark( $order, $this->is_test_mode() );
 			$order->save();

@@ -139,6 +139,11 @@ final class Refunds {
 			throw new \RangeException( __( 'PayU has not confirmed the previous capture or refund yet. Nothing was refunded. Try again in five minutes.', 'thems-payu' ) );
 		}
 		$payment = current( array_filter( $captured, static fn( Payment $one ): bool => $one->get_kept() >= $units ) );
+		$kept    = array_map( static fn( Payment $one ): int => $one->get_kept(), $captured );
+		if ( false === $payment && array_sum( $kept ) >= $units ) {
+			/* translators: %s: an amount with its currency. */
+			throw new \RangeException( sprintf( __( 'This order has several payments. Refund at most %s at a time.', 'thems-payu' ), Money::format( max( $kept ), $captured[0]->currency ) ) ); // phpcs:ignore WordPress.Security.EscapeOutput.ExceptionNotEscaped -- It is escaped on output.
+		}
 		if ( $units < 1 || false === $payment ) {
 			throw new Failure( Failure::MONEY, 'The amount is zero, or exceeds what is left of the payment.' );
 		}
@@ -149,7 +154,7 @@ final class Refunds {
 				'amount'      => $units,
 				'status'      => Refund::UNCONFIRMED,
 				/* translators: %s: the order's number. */
-				'description' => '' === trim( $reason ) ? sprintf( __( 'Refund for order %s', 'thems-payu' ), $payment->order_id ) : mb_substr( $reason, 0, 255 ),
+				'description' => '' === trim( $reason ) ? sprintf( __( 'Refund for order %s', 'thems-payu' ), $payment->order_id % Payments::WITHOUT_ORDER ) : mb_substr( $reason, 0, 255 ),
 			)
 		);
 		Payments::store_refunds( $payment, array_merge( $payment->refunds, array( $refund ) ) );

@@ -112,6 +112,9 @@ final class Settings_Page {
 		foreach ( array_merge( Settings::list_rows(), array( $empty ) ) as $number => $row ) {
 			$render = static fn( string $column, string $title ): string => self::render_input( "{$name}[$number][$column]", $column, $title, (string) ( $row[ $column ] ?? '' ) );
 			$rows  .= '<tr><td style="padding: 8px 4px">' . implode( '</td><td style="padding: 8px 4px">', array_map( $render, array_keys( $columns ), $columns ) ) . '</td></tr>';
+			if ( isset( $row['id'] ) && Settings::is_retired( new Point_Of_Sale( $row ) ) ) {
+				$rows .= '<tr><td colspan="6" style="padding: 0 4px 8px">' . esc_html__( 'Retired: a later row takes the new payments in this currency. Keep this one for refunds.', 'thems-payu' ) . '</td></tr>';
+			}
 		}
 		$th = '<th style="padding: 8px 4px; width: auto">';
 		return '<tr valign="top"><th scope="row" class="titledesc">' . esc_html( $data['title'] ) . '</th><td class="forminp">'
@@ -142,8 +145,8 @@ final class Settings_Page {
 			}
 			$row['currency'] = strtoupper( $row['currency'] );
 			$mistake         = self::check_currency( $row['currency'] );
-			if ( isset( $rows[ $row['mode'] . $row['currency'] ] ) ) {
-				$mistake = __( 'Another one has the same currency and mode.', 'thems-payu' );
+			if ( isset( $rows[ $row['mode'] . $row['id'] ] ) ) {
+				$mistake = __( 'Another one has the same POS ID and mode.', 'thems-payu' );
 			} elseif ( '' === $row['second_key'] || '' === $row['client_secret'] ) {
 				$mistake = __( 'It needs a second key and a client_secret.', 'thems-payu' );
 			}
@@ -151,7 +154,7 @@ final class Settings_Page {
 				/* translators: 1: a POS ID, 2: the reason. */
 				throw new \Exception( sprintf( __( 'The point of sale %1$s was not saved. %2$s', 'thems-payu' ), $row['id'], $mistake ) ); // phpcs:ignore WordPress.Security.EscapeOutput.ExceptionNotEscaped -- WooCommerce escapes it on output.
 			}
-			$rows[ $row['mode'] . $row['currency'] ] = $row;
+			$rows[ $row['mode'] . $row['id'] ] = $row;
 		}
 		return array_values( $rows );
 	}
