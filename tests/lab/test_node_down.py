@@ -36,7 +36,7 @@ def test_scaling_for_an_event_works_while_a_node_is_down(shop: Shop, as_provisio
     lost = {vm.name for vm in vms if vm.node == node and vm.status == "running"}
     assert {name.rpartition("-")[0] for name in lost} == {"shop-balancer", "shop-web"}, "VMs are not spread"
     asked = shop.run("node-check", node, platform=as_provisioned, exit_code=4)
-    assert f"The platform is healthy, but do not reboot {node} yet." in asked.said, "two web servers must always serve"
+    assert f"All VMs are healthy, but do not reboot {node} yet." in asked.said, "two web servers must always serve"
     visitors = Visitors.enter(shop, count=4, slow=0)
     power(shop, node)
     try:

@@ -276,3 +276,11 @@ def test_a_vm_with_another_debian_release_is_left_unchanged() -> None:
     assert "it runs Debian bookworm, its template trixie" in outcome.message
     assert len(schedule.world.galera.whole()) == 3
     assert not any(vm.packages for vm in schedule.ours())
+
+
+def test_it_says_nothing_of_the_vms_that_it_did_not_look_at() -> None:
+    schedule = begin()
+    done(schedule, upgrade_wish("web"))
+    outcome = schedule.run(upgrade_wish("web"))
+    assert outcome
+    assert outcome.message == "Nothing to do: the selected VMs are from the newest template."

@@ -91,9 +91,9 @@ def _expiry_refusals(platform: Platform, facts: Facts) -> tuple[Refusal, ...]:
 
 
 def _describe_validity(platform: Platform, facts: Facts) -> str:
-    end = format_time(
-        min(one.ends_at for one in facts.get(BalancerFacts).certificates.values() if one), platform.time_zone
-    )
+    if not (ends := [one.ends_at for one in facts.get(BalancerFacts).certificates.values() if one]):
+        return "No load balancer shows its certificate, so the expiry is unknown."
+    end = format_time(min(ends), platform.time_zone)
     return f"Nothing to do: the certificate for {', '.join(list_certificate_domains(platform))} is valid until {end}."
 
 

@@ -115,7 +115,9 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts, besides: Coll
     held += [f"No VM named {name} is in service." for name in parameters.only if name not in in_service]
     if remaining.steps:
         return replace(remaining, finding="", notes=(*remaining.notes, *held), checks=_measured(facts))
-    finding = " ".join(["Nothing to do.", *held]) if held else "Nothing to do: all VMs are from the newest template."
+    which = "the selected" if parameters.tiers or skipped or besides or postponed else "all"
+    current = f"Nothing to do: {which} VMs are from the newest template."
+    finding = " ".join(["Nothing to do.", *held]) if held or warnings or parameters.only_rejected else current
     return replace(remaining, finding=finding, checks=_measured(facts))
 
 

@@ -81,16 +81,16 @@ def render_after_reboot(platform: Platform, facts: Facts, node: str, found: Rebo
         parts += [Text("To rebalance the VMs, run:"), *map(render_command, found.later)]
     if text := describe_missing(platform, facts, node):
         return Group(*parts, make_text(f"Timed out. {text}.", "bold yellow"))
-    return Group(*parts, make_text(f"{node} is back, and the platform is healthy.", "bold green"))
+    return Group(*parts, make_text(f"{node} is back, and all VMs are healthy.", "bold green"))
 
 
 def _verdict(node: str, found: RebootCheck) -> Text:
     if found.missing:
         return make_text(f"The platform is degraded. {_in_short(found.missing)}.", "bold yellow")
     if found.closed:
-        return make_text(f"The platform is healthy, but do not reboot {node} yet.", "bold yellow")
+        return make_text(f"All VMs are healthy, but do not reboot {node} yet.", "bold yellow")
     return make_text(
-        f"The platform is healthy, and {node} can be rebooted. Then: thems-jobs node-check {node} --wait", "bold green"
+        f"All VMs are healthy, and {node} can be rebooted. Then: thems-jobs node-check {node} --wait", "bold green"
     )
 
 

@@ -119,3 +119,9 @@ def test_acme_needs_one_reachable_load_balancer_and_warns_of_the_others() -> Non
     plan = plan_renewal(https, serving=views, certificates={"shop-lb-1": None})
     assert ([step.target for step in plan.steps], plan.refusals) == (["shop-lb-1"], ())
     assert [line.split()[0] for line in plan.warnings if "unreachable" in line] == ["shop-lb-2"]
+
+
+def test_without_a_load_balancer_the_expiry_is_unknown() -> None:
+    platform = make_platform()
+    platform = replace(platform, balancing=replace(platform.balancing, https=Https("certificate.pem")))
+    assert "the expiry is unknown" in job.plan(platform, seeing(sound_facts(platform), certificates={})).finding

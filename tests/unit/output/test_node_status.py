@@ -38,12 +38,12 @@ def test_it_says_what_fails_over() -> None:
         "shop-web-1": "1 other VM remains",
     }
     assert "  thems-jobs provision --replace shop-web-1 --exclude-node pve1" in lines
-    assert lines[-1] == "The platform is healthy, but do not reboot pve1 yet."
+    assert lines[-1] == "All VMs are healthy, but do not reboot pve1 yet."
 
 
 def test_the_verdict_comes_last() -> None:
     assert said(PLATFORM, HEALTHY, "pve2")[-1] == (
-        "The platform is healthy, and pve2 can be rebooted. Then: thems-jobs node-check pve2 --wait"
+        "All VMs are healthy, and pve2 can be rebooted. Then: thems-jobs node-check pve2 --wait"
     )
     off = replace(HEALTHY.machines["shop-web-2"], running=False)
     facts = replace(HEALTHY, machines={**HEALTHY.machines, off.name: off})
@@ -60,7 +60,7 @@ def test_after_the_wait_it_says_whether_the_node_is_back() -> None:
         console.print(render_after_reboot(PLATFORM, facts, "pve2", check_reboot(PLATFORM, facts, "pve2")))
         return console.export_text().splitlines()[-1].rstrip()
 
-    assert last(up_for(300)) == "pve2 is back, and the platform is healthy."
+    assert last(up_for(300)) == "pve2 is back, and all VMs are healthy."
     assert last(up_for(7200)) == "Timed out. pve2 has been up for 2 h: waiting for its reboot."
     assert last(up_for(0, online=False)) == "Timed out. node pve2: it is offline."
 
