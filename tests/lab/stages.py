@@ -63,11 +63,6 @@ def _back_up_to_bucket(terminal: Terminal) -> None:
     move_backups_to_bucket(terminal.layout)
 
 
-def _resolve_backup_alert(terminal: Terminal) -> None:
-    """`up` has reported that there is no backup. Without a sync, the reminder would ring in a test."""
-    terminal.run("thems-jobs zabbix-sync")
-
-
 def _expect_no_outage(terminal: Terminal) -> None:
     """A platform without a shop has no outage, even while it is provisioned. A restore empties the chat."""
     assert [one.text for one in telegram.read_messages(terminal.layout) if "Customers cannot" in one.text] == []
@@ -92,7 +87,7 @@ STAGES = {
     "minio-database": Stage("minio", (_back_up_to_bucket, "template build", "provision", "backup")),
     "logs": Stage("templates", ("lab log-server", "template build", "provision balancer web monitor")),
     "zabbix": Stage("templates", ("lab zabbix", "template build", "provision", _expect_no_outage)),
-    "everything": Stage("", (open_with_all_parts, "backup", _resolve_backup_alert)),
+    "everything": Stage("", (open_with_all_parts,)),
 }
 
 

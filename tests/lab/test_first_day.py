@@ -92,7 +92,7 @@ def test_two_commands_lead_from_an_empty_cluster_to_a_paid_order(opened: OpenSho
     assert opened.init_said.endswith("Next step: thems-jobs up\n")
     assert said.count(" in all") == 1, "one plan"
     assert f"  thems-jobs jobs-sync apply\nThe shop is open: {terminal.layout.shop} (" in said
-    assert re.search(r"There is no backup in \S+ yet. Run: thems-jobs backup", said)
+    assert "Run: thems-jobs backup" not in said
     buy_and_pay(terminal.layout.shop, opened.payu)
     eventually(lambda: " is paid" in terminal.run("thems-jobs lab mail"), "no email on the payment", 90)
 
@@ -100,6 +100,7 @@ def test_two_commands_lead_from_an_empty_cluster_to_a_paid_order(opened: OpenSho
     print(f"{len(terminal.typed)} commands, a platform file of {lines} lines")
     assert (terminal.typed, lines <= 60) == (["init", "up"], True)
     assert terminal.list_nodes("db") == ["pve1", "pve2", "pve3"]
+    assert "verified" in terminal.run("thems-jobs restore --list")
     assert "nothing is missing" in terminal.init()
     assert " in all" not in terminal.run("thems-jobs up"), "a second run has no plan, and needs no approval"
 

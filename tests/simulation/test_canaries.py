@@ -210,6 +210,7 @@ def test_no_job_says_done_if_customers_can_no_longer_buy() -> None:
     [
         ("", "", "replaced. Customers can buy."),
         (BROKEN, "", "replaced. Customers can buy."),
+        ("", "cannot pay: PayU does not respond", "Customers can browse, but cannot pay: PayU does not respond."),
         (BROKEN, BROKEN, f"replaced. As before the run, customers {BROKEN}."),
         ("", "maintenance since 1800000000", "replaced."),
     ],

@@ -20,6 +20,7 @@ from thems_jobs.cli import (
     capacity,
     chores,
     database,
+    failover,
     import_shop,
     init,
     jenkins,
@@ -49,7 +50,7 @@ SECTIONS = {
     "Updates": ("wordpress-update", "wordpress-rollback", "os-upgrade", "os-rollback", "certificate"),
     "Daily tasks": ("wp COMMAND", "ssh NAME", "db shell|dump", "maintenance on|off", "purge"),
     "Backup and recovery": (
-        "backup", "restore", "binlog list|collect", "restore-test", "store-replicate", "galera-health",
+        "backup", "restore", "binlog list|collect", "restore-test", "store-replicate", "failover", "galera-health",
         "galera-recover", "accept-host-keys",
     ),
     "Observe": (
@@ -138,6 +139,7 @@ def lab_placeholder() -> None:
 for module in (init, up, machines, shop, chores, store, database, restore, status, logs, reports, offline, binaries):
     app.add_typer(module.app)
 app.add_typer(capacity.app)
+app.add_typer(failover.app)
 app.add_typer(machines.template, name="template")
 app.add_typer(chores.database, name="db")
 app.add_typer(import_shop.app, name="import")

@@ -40,7 +40,7 @@ def restore(
     force: Annotated[bool, typer.Option("--force", help="Restore it even if it was restored before.")] = False,
     asked_at_ms: AskedAt = None,
 ) -> None:
-    """Restore the database to a backup or a point in time.
+    """Restore the shop to a backup or a point in time.
 
     Verifies the backup, shows which orders are lost, and backs up the current data first. The shop is down meanwhile.
     """

@@ -29,6 +29,7 @@ UPGRADE_S = 60  # for upgrading the system tables; usually three seconds
 RESTORE_S = 6 * 3600.0  # a large database over a slow network
 RECOVER_S = 660.0  # for crash recovery
 
+BLOCK_TABLE = "thems_restore"  # of nftables
 ACCOUNTS = "/etc/mysql/thems/accounts.sql"  # contains the passwords of the VM's last Ansible run
 ACCOUNT_PATTERN = re.compile(r"'(\w+)'@'%' IDENTIFIED BY '((?:[^'\\]|''|\\.)*)'")
 SQL = 'exec "$(command -v mariadb || command -v mysql)" --batch --skip-column-names --raw'
@@ -58,6 +59,18 @@ class GaleraMachines:
         """Bootstrap a cluster from a member, if its position is unchanged and no address in `absent` responds."""
         position = ["--uuid", state.uuid, "--seqno", str(state.seqno)]
         self._run_for_state(name, address, ["bootstrap", *position, "--absent", ",".join(absent)])
+
+    def block_clients(self, name: str, address: str, port: int, sources: Sequence[str]) -> None:
+        """Drop connections from these IP addresses to a port, until the next call or reboot. Raise StepFailed."""
+        rules = f"table inet {BLOCK_TABLE}\ndelete table inet {BLOCK_TABLE}\n"
+        if sources:
+            rule = f"{'ip6' if ':' in sources[0] else 'ip'} saddr {{ {', '.join(sources)} }} tcp dport {port} drop"
+            rules += (
+                f"table inet {BLOCK_TABLE} {{\nchain input {{\ntype filter hook input priority -1\n{rule}\n}}\n}}\n"
+            )
+        process = self._ssh.run(address, ["sudo", "nft", "-f", "-"], rules)
+        if process.code:
+            raise StepFailed(name, f"its firewall could not be changed: {process.error.strip()[-300:]}")
 
     def forbid_bootstrap(self, name: str, address: str) -> None:
         """Ensure that the member joins a cluster on its next start instead of bootstrapping one."""

@@ -1,5 +1,6 @@
 """Loading of the site manifest, and reading and writing of its lock file."""
 
+import os
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -77,6 +78,16 @@ def _expand_shorthand(key: str, value: Any) -> Any:
 
 def _expand_component(value: Any) -> Any:
     return value if isinstance(value, dict) else {} if value is None else {"version": str(value)}
+
+
+def locate_secret(path: str, key_file: str) -> str:
+    """Return where a secret constant's file is on this control node.
+
+    A release names its path for ever. If the secrets have moved since, it is in the same place below the shop's key.
+    """
+    old, folder = Path(path), Path(key_file).parent
+    moved = (one / old.parent.name / old.name for one in (folder, folder.parent))
+    return path if os.path.lexists(path) else next((str(one) for one in moved if one.is_file()), path)
 
 
 def read_secret(path: str) -> str:

@@ -61,6 +61,7 @@ class Action(StrEnum):
     UNPACK_RELEASE = "unpack-release", ActionInfo("configure", "unpacking the release", assumed_s=10)
     TEST_RELEASE = "test-release", ActionInfo("configure", "testing on staging", assumed_s=60)
     PUBLISH = "publish", ActionInfo("configure", "running database migrations", assumed_s=5, note_is_approved=True)
+    RETURN_RELEASE = "return-release", ActionInfo("record", "recording the release", "recorded", note_is_approved=True)
     ACTIVATE_RELEASE = "activate-release", ActionInfo("configure", "activating the release", assumed_s=3)
     WATCH_ERRORS = "watch-errors", ActionInfo("compare", "watching for fatal errors", assumed_s=30)
     DOWNLOAD_PACKAGES = "download-packages", ActionInfo("configure", "downloading packages", assumed_s=20)
@@ -81,6 +82,8 @@ class Action(StrEnum):
     WIPE_DB = "wipe-db", ActionInfo("copy", "wiping the data directory", assumed_s=3)
     RESTORE_DB = "restore-db", ActionInfo("copy", "restoring the backup", assumed_s=60)
     BOOTSTRAP = "bootstrap", ActionInfo("join", "bootstrapping the cluster", assumed_s=10, note_is_approved=True)
+    COPY_REPLICA = "copy-replica", ActionInfo("copy", "copying from the replica", assumed_s=120)
+    REOPEN = "reopen", ActionInfo("serve", "reconciling orders", "reconciled", assumed_s=20)
     JOIN = "join", ActionInfo("join", "joining the cluster")
     AWAIT_SYNC = (
         "await-sync",

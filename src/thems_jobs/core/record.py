@@ -143,6 +143,21 @@ class ImportState:
 
 
 @dataclass(frozen=True)
+class FailoverState:
+    """A failover to this site. It restores the second `point` of `cluster`, which the replica had at `read_at`.
+
+    Times are Unix time, and 0 until they are known.
+    """
+
+    is_drill: bool
+    started_at: float
+    cluster: str = ""
+    point: float = 0.0
+    read_at: float = 0.0
+    ended_at: float = 0.0
+
+
+@dataclass(frozen=True)
 class Record:
     """The complete record. An empty description is an empty record."""
 
@@ -155,6 +170,7 @@ class Record:
     seconds: Mapping[str, float] = field(default_factory=dict)  # measured duration of each action, smoothed
     capacity: Capacity | None = None
     imported: ImportState | None = None
+    failover: FailoverState | None = None
 
 
 def read(description: str, platform: str) -> Record:
@@ -179,6 +195,7 @@ def read(description: str, platform: str) -> Record:
             seconds={STEPS.get(action, action): _number(value) for action, value in data.get("seconds", {}).items()},
             capacity=_capacity(*data["capacity"][:3]) if "capacity" in data else None,
             imported=_import_state(*data["imported"][:8]) if "imported" in data else None,
+            failover=_failover_state(*data["failover"][:6]) if "failover" in data else None,
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
         raise ValueError(f"{DAMAGED}: {error}") from error
@@ -231,6 +248,10 @@ def _import_state(phase: str, url: str, server: str, dump: str, tested: str, *nu
     return ImportState(ImportPhase(phase), str(url), str(server), str(dump), str(tested), *map(_number, numbers))
 
 
+def _failover_state(is_drill: bool, started_at: float, cluster: str, *times: Any) -> FailoverState:
+    return FailoverState(bool(is_drill), _number(started_at), str(cluster), *map(_number, times))
+
+
 def _approval(digest: str, by: str, at: float, changes: dict[str, list[str]]) -> Approval:
     return Approval(str(digest), str(by), _number(at), {kind: tuple(names) for kind, names in changes.items()})
 
@@ -268,6 +289,8 @@ def write(record: Record, platform: str, description: str = "") -> str:
         data["capacity"] = [known.at, known.orders, {name: astuple(own) for name, own in known.tiers.items()}]
     if record.imported:
         data["imported"] = astuple(record.imported)
+    if record.failover:
+        data["failover"] = astuple(record.failover)
     text = json.dumps(data, separators=(",", ":"), sort_keys=True, ensure_ascii=False)
     text = text.encode("utf-8", "replace").decode()  # arguments may contain lone surrogates, which UTF-8 cannot encode
     heading = HEADING.format(name=platform)

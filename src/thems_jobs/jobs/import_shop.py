@@ -141,7 +141,7 @@ class _Import:
         had, state = facts.known_record.delivered, facts.known_record.imported
         if had.release and self.parameters.command == "copy" and (state is None or state.phase is ImportPhase.OPEN):
             self._expect_intact_backup()
-        self.clients.archives.upload(self.goal.closed, (had.release, self.goal.release))
+        self.clients.archives.upload(self.goal.closed, needed=None)
         if self.parameters.command == "rollback" and state:
             state = replace(state, phase=ImportPhase.VERIFIED)
         elif state is None or state.phase is ImportPhase.OPEN:

@@ -1,4 +1,4 @@
-"""The `restore` command: restore the Galera cluster from a backup, or from the result of a replay."""
+"""The `restore` command: restore the shop from a backup, or from the result of a replay."""
 
 import os
 import re
@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from thems_jobs.core.facts import Facts, Unknown
+from thems_jobs.core.humanize import format_count
 from thems_jobs.core.job import Job, RefreshScope, StepResult
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Action, Plan, Step
@@ -19,12 +20,15 @@ from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.roles.database.orders import Order, describe_loss, format_csv, summarize_loss
 from thems_jobs.core.roles.database.replay import TRANSACTION_ID, Target
 from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.shop.history import RecoveryFacts
 from thems_jobs.core.times import TimeParseError, parse_date_time, parse_duration
 from thems_jobs.errors import ThemsError
-from thems_jobs.ops import binlog_archive, offline_databases
+from thems_jobs.jobs.purge import clear_caches
+from thems_jobs.ops import binlog_archive, offline_databases, reopen
 from thems_jobs.ops.clients import Clients, build_job, require_database_clients
 from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.roles.database import fetch_lost_orders, read_member_states
+from thems_jobs.ops.roles.web import observe_releases
 
 TIME_HINT = "a day and a time, for example 2026-12-01 22:59:30, or with its zone 2026-12-01T22:59:30+01:00"
 BACKUP_NAME = re.compile(r"[A-Za-z0-9][\w.-]{0,199}", re.ASCII)
@@ -35,10 +39,16 @@ LOSS_FILE = "lost-orders.csv"
 
 @dataclass(frozen=True)
 class Parameters:
-    """A backup's name ("" lists all) or a target. A restore of it after `since` (Unix time) is not repeated."""
+    """A backup's name ("" lists all) or a target. A restore of it after `since` (Unix time) is not repeated.
+
+    In a failover, the running database is not the lost one, so nothing is read from it. After a drill, the shop
+    stays closed and contacts nobody.
+    """
 
     source: Target | str = ""
     since: float = 0.0
+    is_failover: bool = False
+    is_drill: bool = False
 
 
 @dataclass
@@ -147,8 +157,15 @@ def observe_job(
     known = facts.get(DatabaseFacts)
     backup = restore.find_backup(known.backups, source)
     if backup and previous is None:
-        return facts.updated(replace(known, loss=tuple(describe_loss(_fetch_loss(platform, clients, facts, backup)))))
-    return facts.updated(replace(known, loss=previous.get(DatabaseFacts).loss)) if previous else facts
+        facts = facts.updated(replace(known, loss=tuple(describe_loss(_fetch_loss(platform, clients, facts, backup)))))
+        facts = facts.updated(reopen.observe_release(clients, facts, backup))
+    elif previous:
+        facts = facts.updated(replace(known, loss=previous.get(DatabaseFacts).loss)).updated(
+            previous.get(RecoveryFacts)
+        )
+    if facts.get(RecoveryFacts).deployment and not facts.known_record.delivered.release:  # `observe` skips them then
+        return observe_releases(platform, clients, facts, None if previous is None or scope.full else scope)
+    return facts
 
 
 def observe_backups(
@@ -179,20 +196,51 @@ def _fetch_loss(platform: Platform, clients: Clients, facts: Facts, backup: Back
 
 
 def perform_steps(
-    source: Target | str, loss: Loss, platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts
+    parameters: Parameters, loss: Loss, platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts
 ) -> Mapping[str, StepResult]:
-    """Perform a batch of steps with the same action. Before a node stops, read the lost orders again: buyers go on."""
-    backup = restore.find_backup(facts.get(DatabaseFacts).backups, source)
-    is_stopping = steps[0].action is Action.STOP_DB
-    if is_stopping and backup and (orders := _fetch_loss(platform, clients, facts, backup)) is not None:
+    """Perform a batch of steps with the same action. Return the results by step key."""
+    backup, step = restore.find_backup(facts.get(DatabaseFacts).backups, parameters.source), steps[0]
+    assert backup  # noqa: S101 - otherwise there are no steps
+    try:
+        if step.action is Action.STOP_DB and not parameters.is_failover:
+            _save_loss(loss, platform, clients, facts, backup)
+        if step.action is Action.BOOTSTRAP and backup.is_restoring:
+            reopen.keep_shop_out(platform, clients, facts.machines[step.target], is_out=True)
+        if step.action is Action.RETURN_RELEASE:
+            return {step.key: reopen.return_release(platform, clients, facts, parameters.is_drill)}
+        if step.action is Action.ACTIVATE_RELEASE:  # without a smoke test: there is no database
+            clients.releases.activate(step.target, facts.machines[step.target].address, step.note, known=True)
+            return {step.key: StepResult()}
+        if step.action is Action.REOPEN:
+            return {step.key: _reopen(parameters, platform, clients, facts, backup)}
+    except ThemsError as error:
+        return {one.key: StepResult(error) for one in steps}
+    results = offline_databases.perform_steps(platform, clients, steps, facts)
+    if step.action is Action.STOP_DB:
+        binlog_archive.try_collecting(clients, [facts.machines[one.target] for one in steps])
+    return results
+
+
+def _save_loss(loss: Loss, platform: Platform, clients: Clients, facts: Facts, backup: Backup) -> None:
+    """Just before the nodes stop, read the lost orders again: buyers go on."""
+    if (orders := _fetch_loss(platform, clients, facts, backup)) is not None:
         loss.orders = orders
+        reopen.save_state(platform, clients, facts, backup, orders)
         if clients.report:
             with suppress(OSError):  # the report fails too, and says so
                 (clients.report / LOSS_FILE).write_text(format_csv(orders))
-    results = offline_databases.perform_steps(platform, clients, steps, facts)
-    if is_stopping:
-        binlog_archive.try_collecting(clients, [facts.machines[step.target] for step in steps])
-    return results
+
+
+def _reopen(parameters: Parameters, platform: Platform, clients: Clients, facts: Facts, backup: Backup) -> StepResult:
+    """Open the shop, bring its deleted uploads back, and record that the restore is complete."""
+    warnings = reopen.reopen(platform, clients, facts, backup, parameters.is_drill)
+    count, failures = reopen.revive_uploads(platform, backup.point_at)
+    stale = clear_caches(platform, clients, media=True) if count else []
+    if backups := require_database_clients(clients).backups:
+        backups.annotate(backup, {"restoring": False})
+    message = f"{format_count(count, 'deleted upload is', 'deleted uploads are')} back" if count else ""
+    warnings += [*failures, *(f"Old media may be cached on {one}" for one in stale)]
+    return StepResult(message=message, warnings=tuple(warnings))
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
@@ -204,6 +252,6 @@ def job(platform: Platform, parameters: Parameters, clients: Clients, loss: Loss
     """Build the job for the runner. It fills in `loss`."""
     observing, performing = (
         partial(observe_backups, parameters, {}),
-        partial(perform_steps, parameters.source, loss or Loss()),
+        partial(perform_steps, parameters, loss or Loss()),
     )
     return build_job("restore", platform, clients, observing, partial(plan, platform, parameters), performing)

@@ -18,6 +18,7 @@ from thems_jobs.core import replication
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.replication import BucketResult, Listing, ReplicationResult, SyncMarker
+from thems_jobs.core.roles.database.facts import JOURNAL
 from thems_jobs.core.roles.store import get_binlog_prefix, get_replica, get_store_cluster, list_endpoints
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.store import Store
@@ -228,8 +229,9 @@ def _replicate_bucket(this: Pass, bucket: str, prefixes: Sequence[str] | None, s
         other = [name for name in other if at_source[name].written_at > at_target[name].written_at]
     missing = {name: at_source[name].size for name in (*seen.missing, *other)}
     extra, held_back = {} if options.from_replica else dict.fromkeys(seen.extra, 0), 0
-    # Thousands of binlog segments must not raise the limit for the few backups.
-    replicated = sum(not name.startswith((replication.METADATA_PREFIX, binlogs)) for name in at_target)
+    # Thousands of binlog segments and journal entries must not raise the limit for the few backups.
+    uncounted = (replication.METADATA_PREFIX, binlogs, binlogs.removesuffix("binlog/") + JOURNAL)
+    replicated = sum(not name.startswith(uncounted) for name in at_target)
     limited = len(extra) - len(replication.list_expired_binlogs(pair.platform, at_source, extra, this.now))
     if len(extra) > options.max_delete and limited and replication.exceeds_delete_limit(limited, replicated):
         extra, held_back = {}, len(extra)

@@ -13,6 +13,7 @@ from thems_jobs.errors import ThemsError
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.perform import guard_by_lease, perform
+from thems_jobs.ops.release_history import record_deployment
 from thems_jobs.ops.roles.web import run_rollback_hooks
 
 OBSERVED_ROLES = ("balancer", "web")  # a rollback is urgent: do not wait for other tiers
@@ -45,7 +46,8 @@ def perform_steps(
         record = clients.proxmox.change_record(change)
     except ThemsError as error:
         return {steps[0].key: StepResult(error)}
-    warnings = run_rollback_hooks(platform, clients, facts, release, undone)
+    warnings = record_deployment(platform, clients, record.delivered)
+    warnings += run_rollback_hooks(platform, clients, facts, release, undone)
     return {steps[0].key: StepResult(record=record, warnings=warnings)}
 
 

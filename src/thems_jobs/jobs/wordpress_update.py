@@ -44,6 +44,7 @@ from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.connect import open_archives
 from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.perform import guard_by_lease, perform
+from thems_jobs.ops.release_history import record_deployment
 from thems_jobs.ops.roles.web import observe_modified_files, observe_releases, run_rollback_hooks
 from thems_jobs.ops.shop.build_release import ReleaseBuilder
 from thems_jobs.ops.shop.error_watch import BASELINE_S, Switches, find_new_errors, judge_suspicion, watch_fatal_errors
@@ -243,7 +244,7 @@ def perform_steps(
     for failed in [one.error for one in done.values() if one.error and one.error.reference == "release-failed"]:
         name = find_faulty_version(parameters.old, parameters.lock, failed.detail)
         try:
-            _block_version(_shop_of(platform), clients, facts, name, failed)
+            _block_version(platform, clients, facts, name, failed)
         except ThemsError as error:
             failed.remedy += f" The version could not be blocked: {error}"
     return done
@@ -270,23 +271,24 @@ def _test_release(platform: Platform, parameters: Parameters, clients: Clients, 
     if not breaks(suspects):
         return replace(done, error=Transient(failed.subject, f"{failed.detail} The failure was not reproducible."))
     if suspects and not breaks(()):
-        _block_version(shop, clients, facts, format_component(new, bisect(suspects, breaks)), failed)
+        _block_version(platform, clients, facts, format_component(new, bisect(suspects, breaks)), failed)
     return done
 
 
-def _block_version(shop: ShopConfig, clients: Clients, facts: Facts, name: str, error: ThemsError) -> None:
+def _block_version(platform: Platform, clients: Clients, facts: Facts, name: str, error: ThemsError) -> None:
     """Block the faulty version, if known, in the lock file, and name it in the error's remedy.
 
     Raise LeaseLost if the run has yielded: its staging test may have failed only because its VMs were discarded.
     """
     if not name:
         return
-    guard_by_lease(facts, lambda record: record)(clients.proxmox.read_record()[0])
-    files, summary = SiteFiles(shop), name.partition("/")[2] or name
+    record = guard_by_lease(facts, lambda record: record)(clients.proxmox.read_record()[0])
+    files, summary = SiteFiles(_shop_of(platform)), name.partition("/")[2] or name
     with files.lock_folder():
         old = read_lock(get_lock_path(files.fetch_manifest()))
         result = replace(old, left_out={**old.left_out, name: " ".join(error.detail.split())[:REASON_LIMIT]})
         files.write_lockfile(result, f"Block {summary}\n\n{error.detail}")
+    record_deployment(platform, clients, record.delivered)  # if that fails, the next backup repeats it
     error.remedy = f"The cause is {summary}, which is now blocked. Run the same command again for the other updates."
 
 
@@ -334,7 +336,8 @@ def _roll_back(platform: Platform, clients: Clients, facts: Facts) -> tuple[Reco
     for machine in deploy.list_machines_with_release(platform, facts, undone.before):
         step = Step(Action.ACTIVATE_RELEASE, machine.name, note=undone.before)
         perform(platform, clients, [step], replace(facts, record=record))
-    return record, run_rollback_hooks(platform, clients, facts, undone.before, undone.release)
+    warnings = run_rollback_hooks(platform, clients, facts, undone.before, undone.release)
+    return record, warnings + record_deployment(platform, clients, record.delivered)
 
 
 def _shop_of(platform: Platform) -> ShopConfig:

@@ -68,6 +68,7 @@ class Clients:
     report: Path | None = None  # directory for the report's attachments; None if no report is written
     binaries: Binaries | None = None  # None if the VMs are simulated
     shop_check: Callable[[Mapping[str, Any]], str] | None = None  # the synthetic check; None if the VMs are simulated
+    shop_key_file: str = ""  # secret constants are found relative to it, if their directory has moved
 
     @property
     def releases(self) -> WebReleases:
@@ -105,15 +106,17 @@ class Clients:
                 backups.cancel()
 
 
-def check_shop(platform: Platform, clients: Clients, facts: Facts, balancer: str = "") -> str | None:
+def check_shop(
+    platform: Platform, clients: Clients, facts: Facts, balancer: str = "", payments: bool = False
+) -> str | None:
     """Run the synthetic check through the VIP, or through the load balancer with the IP address `balancer`.
 
     Return "cannot browse: REASON" or "cannot buy: REASON"; "" if customers can buy; None if no shop is deployed or it
-    is in maintenance mode. Raise StepFailed if the check itself fails.
+    is in maintenance mode. With `payments`, also "cannot pay: REASON". Raise StepFailed if the check itself fails.
     """
     if clients.shop_check is None or platform.shop is None or not facts.known_record.delivered.release:
         return None
-    problem = clients.shop_check(build_check_settings(platform) | ({"vip": balancer} if balancer else {}))
+    problem = clients.shop_check(build_check_settings(platform, payments) | ({"vip": balancer} if balancer else {}))
     return None if problem.startswith(MAINTENANCE) else problem
 
 
@@ -143,7 +146,7 @@ def build_job(
 
     return Job(
         name, platform, observe_job, plan_job, partial(perform, platform, clients), clients.proxmox.change_record,
-        clients.cancel, partial(check_shop, platform, clients),
+        clients.cancel, partial(check_shop, platform, clients, payments=True),
     )  # fmt: skip
 
 

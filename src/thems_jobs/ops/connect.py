@@ -54,6 +54,7 @@ def open_clients(
         report=logs,
         binaries=None if platform.reach.simulated else Binaries(),
         shop_check=None if platform.reach.simulated else check_shop,
+        shop_key_file=platform.shop.key_file if platform.shop else "",
     )
 
 

@@ -83,6 +83,7 @@ def _restore_db(databases: DatabaseClients, facts: Facts, step: Step) -> StepRes
     backup = next((backup for backup in backups.list_backups() if backup.name == step.note), None) if backups else None
     if backups is None or backup is None:
         raise StepFailed(step.note, "this backup no longer exists.", "Choose another one.", "backup-not-specified")
+    backups.annotate(backup, {"restoring": True})
     with backups.open_backup(backup) as content:
         databases.machines.restore(machine.name, machine.address, content)
     return StepResult()

@@ -72,6 +72,7 @@ class Run:
 
     def __post_init__(self) -> None:
         self.could_buy = self.options.could_buy
+        self.payment_problem = ""  # of the last synthetic check
         self.lease = HeldLease(
             self.job.change_record, self.clock, self.options.token, self.options.started_by,
             self.job.platform.timeouts.lease_s, self.options.is_run_dead, self.job.name, self.options.scheduled,

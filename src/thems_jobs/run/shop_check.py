@@ -5,6 +5,7 @@ from concurrent.futures import Future
 from dataclasses import replace
 
 from thems_jobs.core.facts import Facts
+from thems_jobs.core.monitoring.shop import CANNOT_PAY
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.plan import Refusal
 from thems_jobs.errors import ThemsError
@@ -31,12 +32,17 @@ def await_check(state: Run, first: "Future[str | None]") -> None:
 
 
 def _check(state: Run, facts: Facts) -> str | None:
-    """Call `Job.check_shop`. If the check itself fails, warn and return None."""
+    """Call `Job.check_shop`. If the check itself fails, warn and return None.
+
+    An outage of the payment provider halts no run. It only changes what the run says.
+    """
     try:
-        return state.job.check_shop(facts)
+        problem = state.job.check_shop(facts)
     except ThemsError as error:
         log.warning("The shop could not be checked: %s", error)
         return None
+    state.payment_problem = problem if problem and problem.startswith(CANNOT_PAY) else ""
+    return "" if state.payment_problem else problem
 
 
 def verify_result(state: Run, first: "Future[str | None]", facts: Facts, ending: RunResult) -> RunResult:
@@ -55,7 +61,8 @@ def verify_result(state: Run, first: "Future[str | None]", facts: Facts, ending:
     if problem is None:
         return ending
     if not (problem and state.could_buy):
-        found = f"As before the run, customers {problem}." if problem else "Customers can buy."
+        works = f"Customers can browse, but {state.payment_problem}." if state.payment_problem else "Customers can buy."
+        found = f"As before the run, customers {problem}." if problem else works
         return replace(ending, message=f"{ending.message} {found}" if ending.is_success else ending.message, shop=found)
     refusal = Refusal("shop-down", "shop", f"customers {problem}", "they can buy, as before the run", REMEDY)
     message = f"Halted: customers {problem}. They could buy before this run."

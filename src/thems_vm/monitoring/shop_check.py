@@ -27,7 +27,7 @@ HEADERS = {"User-Agent": "thems-shop-check", "Accept": "*/*", "Connection": "clo
 CART_CHECK = "/thems-shop-check"  # shop-check.php of the role web
 PLACEHOLDER = "<p>Release placeholder,"  # index.php of the role web
 NOT_DEPLOYED = "cannot browse: the web servers have no release"
-MAINTENANCE = "maintenance since "
+MAINTENANCE, CANNOT_PAY = "maintenance since ", "cannot pay: "
 REDIRECTS, MAX_REDIRECTS = (301, 302, 303, 307, 308), 5
 MAX_BODY_BYTES = 16 * 2**20
 SEND_TIMEOUT_S = 3.0  # for VictoriaLogs and Zabbix
@@ -63,7 +63,10 @@ def main() -> None:
 
 
 def check_shop(settings: Settings) -> str:
-    """Return "cannot browse: REASON", "cannot buy: REASON", "maintenance since UNIX_TIME", or "" if the shop works."""
+    """Return "cannot browse: REASON", "cannot buy: REASON", "maintenance since UNIX_TIME", or "" if the shop works.
+
+    With the setting `payments`, a shop that otherwise works may also give "cannot pay: REASON".
+    """
     activity = "browse"
     try:
         if PLACEHOLDER in load_page(settings, "the front page", "/"):
@@ -77,7 +80,7 @@ def check_shop(settings: Settings) -> str:
         return f"cannot {activity}: {error}"
     except InMaintenance as since:
         return f"{MAINTENANCE}{since}"
-    return ""
+    return f"{CANNOT_PAY}{pages['payments'][:200]}" if pages.get("payments") else ""
 
 
 def load_page(settings: Settings, name: str, path: str) -> str:
@@ -94,7 +97,7 @@ def load_page(settings: Settings, name: str, path: str) -> str:
 
 def store_cart(settings: Settings) -> dict[str, str]:
     """Make the shop write to its database. Return the URLs of its `product` and `cart` pages. Raise CheckError."""
-    response = follow(settings, "the cart", f"{CART_CHECK}?cookie")
+    response = follow(settings, "the cart", f"{CART_CHECK}?cookie{'&payments' if settings.get('payments') else ''}")
     if response.status == 404 or response.location:  # provision has not reached all VMs yet
         return {}
     try:
@@ -180,10 +183,12 @@ def watch(settings: Settings, state: Path) -> None:
         began = time.monotonic()
         notify_systemd(os.environ.get("NOTIFY_SOCKET", ""))
         result = check_shop(settings)
-        problem = judge("" if result.startswith(MAINTENANCE) else result, state)  # zabbix-sync reports a long one
+        payments = result if not result or result.startswith(CANNOT_PAY) else None  # it has an alert of its own
+        # zabbix-sync reports a long maintenance.
+        problem = judge("" if result.startswith((MAINTENANCE, CANNOT_PAY)) else result, state)
         if problem:
             print(f"{ERROR}customers {problem}", flush=True)
-        trouble = report(settings, problem) if settings["zabbix"] else ""
+        trouble = report(settings, problem, payments) if settings["zabbix"] else ""
         if trouble and trouble != reported:
             print(f"{NOTICE}{trouble}", flush=True)
         reported = trouble
@@ -203,9 +208,10 @@ def judge(problem: str, state: Path) -> str | None:
     return problem if is_deployed else "" if seen else None
 
 
-def report(settings: Settings, problem: str | None) -> str:
-    """Send the check's result and the metrics to Zabbix. Return what went wrong, or ""."""
-    values, trouble = {} if problem is None else {"check": problem}, ""
+def report(settings: Settings, problem: str | None, payments: str | None = None) -> str:
+    """Send the check's results, unless they are None, and the metrics to Zabbix. Return what went wrong, or ""."""
+    results, trouble = {"check": problem, "payments": payments if settings.get("payments") else None}, ""
+    values = {name: value for name, value in results.items() if value is not None}
     try:
         values |= fetch_metrics(settings)
     except (OSError, ValueError, http.client.HTTPException) as error:

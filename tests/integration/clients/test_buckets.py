@@ -1,6 +1,7 @@
 """The platform file's buckets on a real S3 server, and the permissions of each S3 user."""
 
 import io
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from minio.error import S3Error
 from minio.versioningconfig import SUSPENDED, VersioningConfig
 
 from tests.support.s3_server import login, s3_server, store_in
+from tests.support.waiting import eventually
 from thems_jobs.clients.releases import Archives
 from thems_jobs.clients.releases.archives import RETAINED, RETAINED_IN_BUCKET
 from thems_jobs.clients.s3 import Buckets, Objects
@@ -123,3 +125,21 @@ def test_a_hundred_releases_leave_the_newest_and_those_that_the_platform_needs(e
     with archives.open(made[0]) or io.BytesIO() as first:  # as in a rollback
         assert first.read()
     assert {"notes.txt", "by-hand.tar.gz"} <= {str(found.object_name) for found in own.list_objects("shop")}
+
+
+def test_objects_deleted_after_a_recovery_point_come_back(endpoint: str, tmp_path: Path) -> None:
+    Buckets(store_in(tmp_path), f"http://{endpoint}").ensure({"revived": BucketConfig(version_retention_days=3)})
+    s3, objects = login(endpoint, "thems"), Objects(store_in(tmp_path), "revived", [f"http://{endpoint}"])
+    for name in ("kept", "2026/ż d.jpg", "reused", "overwritten", "deleted before"):
+        put(s3, "revived", name, b"old")
+    s3.remove_object("revived", "deleted before")
+    point = int(time.time())
+    eventually(lambda: time.time() > point + 1, "the second does not end", 5)
+    for name in ("2026/ż d.jpg", "reused"):
+        s3.remove_object("revived", name)
+    for name in ("reused", "overwritten", "added", "added and deleted"):
+        put(s3, "revived", name, b"new")
+    s3.remove_object("revived", "added and deleted")
+    assert [objects.revive(point), objects.revive(point)] == [2, 0]
+    found = {name: s3.get_object("revived", name).read() for name in objects.list_keys("", "")}
+    assert found == {"kept": b"old", "2026/ż d.jpg": b"old", "reused": b"old", "overwritten": b"new", "added": b"new"}

@@ -7,10 +7,12 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+import requests
 
 from tests.support import sample_outcomes
 from tests.support.platform_files import whole_example
 from tests.support.victorialogs_server import LogStore, clients_of, log_store
+from tests.support.waiting import eventually
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.facts import Counters
 from thems_jobs.core.humanize import format_iso
@@ -128,3 +130,30 @@ def test_runs_do_not_depend_on_the_log_server(
     clients, outcome = clients_of(LogStore(1, 0), platform, tmp_path, monkeypatch), halted_at("shop-web-1")
     assert log_outcome(platform, clients, outcome) == outcome
     assert fetch_page_latencies(platform, clients, ["shop-web-1"], 0.0) == {}
+
+
+def test_a_run_that_a_full_log_server_rejects_is_sent_with_a_later_one(
+    platform: Platform, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert platform.shop
+    platform, now = replace(platform, shop=replace(platform.shop, cache_folder=str(tmp_path / "cache"))), time.time()
+    first, second, third = (replace(halted_at("lease"), command=f"run {n}", ended_at=now - 9 + n) for n in range(3))
+    with log_store(tmp_path, monitor_free_mib=2**30) as full:
+        eventually(lambda: read_metrics(full).endswith(" 1"), "VictoriaLogs does not become read-only", 30)
+        log_outcome(platform, clients_of(full, platform, tmp_path, monkeypatch), first)
+        full.take(())
+        assert full.find("app:=thems-jobs") == []
+    with log_store(tmp_path) as store:
+        for outcome in (second, third):
+            log_outcome(platform, clients_of(store, platform, tmp_path, monkeypatch), outcome)
+        store.take(())
+        assert [one["command"] for one in store.find("app:=thems-jobs | sort by (_time)")] == [
+            "run 0",
+            "run 1",
+            "run 2",
+        ]
+
+
+def read_metrics(store: LogStore) -> str:
+    lines = requests.get(f"{store.url}/metrics", timeout=60).text.splitlines()
+    return "".join(line for line in lines if "read_only" in line)

@@ -12,7 +12,7 @@ import pytest
 from tests.integration.jobs.test_build_release import LIST, Site, org, site
 from tests.support.fake_wordpress_org import WordPressServer, plugin, theme
 from thems_jobs.clients.releases.archives import read_release_settings
-from thems_jobs.config.site_file import get_lock_path
+from thems_jobs.config.site_file import get_lock_path, locate_secret
 from thems_jobs.core.shop.lockfile import component_in_error, describe_changes
 from thems_jobs.errors import StepFailed, UsageError
 
@@ -106,6 +106,16 @@ def test_constants_are_defined_and_a_secret_one_stays_out_of_the_release(site: S
     assert read_release_settings(second.release, io.BytesIO(archive))["secrets"]["TOKEN"]["file"] == str(token)
     with pytest.raises(StepFailed, match="another checksum"):
         read_release_settings(first.release, io.BytesIO(archive))
+
+
+def test_a_secret_constant_is_found_after_its_directory_has_moved(tmp_path: Path) -> None:
+    secrets = tmp_path / "moved" / "secrets"
+    (secrets / "site-constants").mkdir(parents=True)
+    for name in ("site-constants/AUTH_KEY", "smtp", "token"):
+        (secrets / name).write_text("x")
+    old = ("/lost/secrets/site-constants/AUTH_KEY", "/lost/secrets/smtp", "/lost/payu/token")
+    found = [locate_secret(path, str(secrets / "shop-key")) for path in old]
+    assert found == [str(secrets / "site-constants/AUTH_KEY"), str(secrets / "smtp"), old[2]], "not the API token"
 
 
 def pack(name: str) -> bytes:

@@ -164,6 +164,18 @@ def test_an_alert_of_the_access_log_ignores_a_burst_rings_once_and_resolves(site
     assert len(site.server.ask("event.get", value=1, search={"name": text})) == 1
 
 
+def test_failing_payments_ring_and_resolve(site: Site) -> None:
+    def report(count: int, payments: str) -> None:
+        for _ in range(count):
+            shop_check.send({"host": "shop", "zabbix": f"127.0.0.1:{site.port}"}, {"check": "", "payments": payments})
+            time.sleep(1)
+
+    report(3, "cannot pay: PayU does not respond")
+    site.await_ring("Customers cannot pay: PayU does not respond")
+    report(4, "")
+    site.watch.reads("✅ Resolved: Payments fail")
+
+
 def test_a_binlog_gap_and_forgotten_maintenance_mode_ring_and_resolve(site: Site) -> None:
     platform = sample_database_tier.PLATFORM
     facts = seeing(sample_database_tier.facts_with_databases(platform), backup=sample_database_tier.saved(900))

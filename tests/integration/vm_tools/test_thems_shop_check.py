@@ -77,6 +77,7 @@ def serve() -> Iterator[Serve]:
         ({"/koszyk/": (500, PAGE)}, "cannot buy: the cart page returns 500"),
         ({CART_CHECK: (503, '{"error": "carts cannot be stored"}')}, "cannot buy: carts cannot be stored"),
         ({CART_CHECK: (200, '{"cookie": "thems_shop_check"}')}, "cannot buy: responses lose their cookies"),
+        ({CART_CHECK: (200, '{"payments": "PayU does not respond"}')}, "cannot pay: PayU does not respond"),
         ({CART_CHECK: (500, PAGE)}, "cannot buy: the cart returns 500"),
         ({CART_CHECK: (302, "/")}, "cannot buy: the cart returns an unexpected page"),
     ],

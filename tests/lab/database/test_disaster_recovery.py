@@ -7,6 +7,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
+import yaml
 from minio import Minio
 
 from tests.lab.archiving_shop import find_window_end, pass_a_second
@@ -15,15 +16,17 @@ from tests.lab.orders import connect
 from tests.lab.shop import RECORD
 from tests.lab.stages import restore
 from tests.lab.store_shop import move_backups_to_bucket, read_key
+from tests.lab.terminal import Terminal
 from tests.lab.wordpress_shop import Browser, picture, shopping, upload
 from tests.support.s3_server import install_minio, key_of, s3_server
 from tests.support.waiting import eventually
 from thems_jobs.clients.s3 import Buckets
+from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.schema.store import BucketConfig, Store
 from thems_jobs.lab.first_day import change_platform
 from thems_jobs.netns import use_network
 
-pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3600)]
 PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "disaster-recovery.md"
 BUCKETS = ("uploads", "shop-files", "releases", "backups")
 
@@ -67,7 +70,7 @@ def orders_of(shop: DatabaseShop) -> int:
 def follow(shop: DatabaseShop, title: str) -> None:
     """Run the commands of one section of the page, in order."""
     section = PAGE.read_text().split(f"## {title}\n")[1].split("\n## ")[0]
-    commands = re.findall(r"`thems-jobs ([^`…]+)`", section)
+    commands = re.findall(r"(?m)(?:`|^)thems-jobs ([^`…\n]+)", section)
     assert commands, title
     for command in commands:
         print(f"$ thems-jobs {command}")
@@ -80,7 +83,59 @@ def follow(shop: DatabaseShop, title: str) -> None:
         if "TIME" in command:
             command = command.replace("TIME", find_window_end(shop.run("restore", "--list").output))
         words = command.replace("NAME", backups(shop)[-1] if "NAME" in command else "").split()
-        shop.run(*words, *([] if words[0] == "store-replicate" else ["--yes"]))
+        if words[0] == "store-replicate":
+            shop.run(*words)
+        else:
+            restore_shop(shop, *words)
+
+
+def restore_shop(shop: DatabaseShop, *words: str) -> str:
+    """Run a command that ends with 5 if staff have something to look at. Return its output."""
+    print(said := Terminal(shop.layout).run(f"thems-jobs {' '.join(words)} --yes", exit_code=None))
+    assert not re.search("Halted|Refused|Traceback", said)
+    return " ".join(said.split())
+
+
+def read_release(shop: DatabaseShop) -> str:
+    (release,) = {shop.ssh(vm, "readlink /srv/shop/current").strip() for vm in shop.tier("web")}
+    return release.rpartition("/")[2]
+
+
+def deploy_change(shop: DatabaseShop, value: int) -> None:
+    manifest = Path(read_platform(shop.layout.platform).shop.manifest)
+    manifest.write_text(yaml.safe_dump(yaml.safe_load(manifest.read_text()) | {"constants": {"CHANGE": value}}))
+    shop.run("wordpress-update", "--skip-staging", "--yes")
+
+
+def list_order_ids(shop: DatabaseShop) -> set[int]:
+    with connect(shop.layout) as connection, connection.cursor() as cursor:
+        cursor.execute("SELECT id FROM wp_thems_orders")
+        return {int(row[0]) for row in cursor.fetchall()}
+
+
+def list_replica(endpoint: str, shop: DatabaseShop) -> set[tuple[str, str | None, str | None]]:
+    with use_network(shop.layout.netns):
+        s3 = Minio(endpoint, "thems", key_of("thems"), secure=False, region="us-east-1")
+        versions = ((name, s3.list_objects(name, recursive=True, include_version=True)) for name in BUCKETS)
+        return {(name, one.object_name, one.version_id) for name, found in versions for one in found}
+
+
+def expect_restore_of_the_whole_shop(shop: DatabaseShop, hat: str) -> None:
+    """Deploy, sell and delete a picture after a backup. Its restore undoes all that, except for the order numbers."""
+    shop.run("backup", "--yes")
+    name, release, kept = backups(shop)[-1], read_release(shop), list_order_ids(shop)
+    deploy_change(shop, 1)
+    with shopping(shop):
+        pass
+    used = list_order_ids(shop)
+    delete_pictures(shop, "hat")
+    assert f"Release {release[:12]} was live then, and returns" in restore_shop(shop, "restore", name)
+    assert (read_release(shop), list_order_ids(shop)) == (release, kept)
+    expect_picture(shop, hat)
+    with shopping(shop):
+        pass
+    assert min(list_order_ids(shop) - kept) > max(used)
+    assert "Nothing to do" in restore_shop(shop, "restore", name)
 
 
 def backups(shop: DatabaseShop) -> list[str]:
@@ -97,7 +152,10 @@ def test_a_lost_site_fails_over_from_its_replica_and_fails_back(shop: DatabaseSh
     shop.run("up", "--yes")
     with shopping(shop):
         hat = add_picture(shop, "hat.png")
-    shop.run("backup", "--yes")
+    expect_restore_of_the_whole_shop(shop, hat)
+    release = read_release(shop)
+    deploy_change(shop, 2)
+    shop.run("wordpress-rollback", "--yes")
     with shopping(shop):  # only the binlog has these orders
         pass
     orders = orders_of(shop)
@@ -105,30 +163,42 @@ def test_a_lost_site_fails_over_from_its_replica_and_fails_back(shop: DatabaseSh
     pass_a_second()
     shop.run("binlog", "collect")
     print(shop.run("store-replicate").output)
+    assert "failover-site-in-use" in shop.run("failover", "--yes", exit_code=4).said
 
     lose_everything(shop)
+    replica_before = list_replica(copy, shop)
+    follow(shop, "Run a DR drill")
+    assert (orders_of(shop), list_replica(copy, shop)) == (orders, replica_before)
+    assert Browser(shop).visit("GET", "/").status_code == 503
     follow(shop, "Fail over to the DR site")
-    assert orders_of(shop) == orders
+    assert (orders_of(shop), read_release(shop)) == (orders, release)
     expect_picture(shop, hat)
+    assert "release-rolled-back" in shop.run("wordpress-update", "--yes", exit_code=4).said
 
     coat = add_picture(shop, "coat.png")
     with shopping(shop):
         pass
     orders = orders_of(shop)
+    assert "The shop is open at this site" in restore_shop(shop, "failover")
+    assert orders_of(shop) == orders, "it must not restore again"
     shop.run("backup", "--yes")
     assert "The replica is in sync" in shop.run("store-replicate").output
     with shopping(shop):  # the primary site has other orders, and lacks coat.png
         pass
-    address = f"{shop.tier('store')[0].address}:8333"
-    with use_network(shop.layout.netns):
-        home = Minio(address, "thems", read_key(shop), secure=False, region="us-east-1")
-        for one in home.list_objects("uploads", recursive=True):
-            if "coat" in str(one.object_name):
-                home.remove_object("uploads", str(one.object_name))
+    delete_pictures(shop, "coat")
     follow(shop, "Fail back to the primary site")
     assert orders_of(shop) == orders
     expect_picture(shop, hat)
     expect_picture(shop, coat)
+
+
+def delete_pictures(shop: DatabaseShop, word: str) -> None:
+    address = f"{shop.tier('store')[0].address}:8333"
+    with use_network(shop.layout.netns):
+        home = Minio(address, "thems", read_key(shop), secure=False, region="us-east-1")
+        for one in home.list_objects("uploads", recursive=True):
+            if word in str(one.object_name):
+                home.remove_object("uploads", str(one.object_name))
 
 
 def add_picture(shop: DatabaseShop, name: str) -> str:

@@ -15,10 +15,11 @@ from thems_jobs.clients.backups import integrity
 from thems_jobs.clients.backups.binlogs import BinlogArchive
 from thems_jobs.clients.backups.bucket import Bucket
 from thems_jobs.clients.backups.folder import Folder
+from thems_jobs.clients.backups.journal import Journal
 from thems_jobs.clients.backups.stream import Stream
 from thems_jobs.clock import run_detached
 from thems_jobs.core.facts import Unknown
-from thems_jobs.core.roles.database.facts import Backup, Position, Recovery
+from thems_jobs.core.roles.database.facts import JOURNAL, Backup, Position, Recovery
 from thems_jobs.core.roles.database.retention import (
     MAX_CLOCK_SKEW_S,
     RetentionPolicy,
@@ -72,6 +73,7 @@ class Backups:
     ) -> None:
         """`prefix` starts the tier's VM names, `binlog_prefix` its archive, if any. The storage is not accessed yet."""
         self.binlogs = BinlogArchive(storage, binlog_prefix) if binlog_prefix else None
+        self.journal = Journal(storage, f"{prefix}{JOURNAL}")
         self._storage = storage
         self._name_pattern = re.compile(rf"{re.escape(prefix)}\d+-\d{{8}}T\d{{6}}Z")
         self._policy = policy
@@ -181,8 +183,12 @@ class Backups:
 
     def remove_expired_binlogs(self) -> None:
         """Delete the segments that precede the oldest daily backup. Raise ThemsError if the storage cannot be used."""
-        if self.binlogs and (horizon := find_binlog_horizon(self.list_backups(), self._policy, time.time())):
+        if self.binlogs and (horizon := self.find_horizon()):
             self.binlogs.remove_before(horizon)
+
+    def find_horizon(self) -> float:
+        """Return the Unix time from which binlogs are retained; 0 for all. Raise ThemsError like `list_backups`."""
+        return find_binlog_horizon(self.list_backups(), self._policy, time.time()) or 0.0
 
     def open_backup(self, backup: Backup) -> AbstractContextManager[IO[bytes]]:
         """Open a backup as input for `thems-galera restore`. Raise StepFailed if it cannot be read."""
@@ -221,7 +227,7 @@ def _parse_backup(metadata: Mapping[str, Any], path: str) -> Backup:
         _parse_time(metadata["proved_at"]) if "proved_at" in metadata else None, int(metadata.get("bytes", 0)),
         (*own, *(Position(**one) for one in metadata.get("restored_as", ()))), float(metadata.get("seconds", 0)),
         metadata.get("recoverable_from"), Recovery(**metadata["recovery"]) if "recovery" in metadata else None,
-        str(metadata.get("version", "")),
+        str(metadata.get("version", "")), bool(metadata.get("restoring")),
     )  # fmt: skip
 
 

@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
+from thems_jobs.clients.mysql.carry_over import ShopDatabase
 from thems_jobs.clients.mysql.comparison import Suspects, Table, compare_members, read_tables
 from thems_jobs.clients.mysql.connection import (
     NO_SUCH_TABLE,
@@ -102,7 +103,7 @@ UNITS = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 DENIED = 1045
 LOCK_WAIT_TIMEOUT = 1205  # also the error of a causal read after repl.causal_read_timeout
 
-ORDERS_S = 60.0
+ORDERS_S, CARRY_OVER_S = 60.0, 600.0
 OPTION_COLUMNS = "(option_name VARCHAR(191) PRIMARY KEY, option_value TEXT, autoload VARCHAR(20))"
 TEST_WRITES = (
     "REPLACE INTO {} (option_name, option_value, autoload) VALUES (%s, '', 'no')",
@@ -282,6 +283,15 @@ class Databases:
                     if get_error_code(error) != NO_SUCH_TABLE:
                         raise
         return [parse_order(row) for row in rows]
+
+    @contextmanager
+    def open_shop(self, name: str, address: str, writes: bool = False) -> Iterator[ShopDatabase]:
+        """Yield the shop's database on a member; with `writes`, as the shop's account. Raise Unreachable on failure."""
+        shop = self._settings.application
+        account = replace(self._account, user=shop.user, password=self.passwords[shop.user])
+        opening = partial(open_session, name, address, account) if writes else partial(self._opened, name, address)
+        with opening(CARRY_OVER_S, ORDERS_S) as session:
+            yield ShopDatabase(session, shop.database)
 
     def write_test_row(self, name: str, address: str) -> None:
         """Insert and delete a row as the shop's account, on a member or through a proxy. Raise Unreachable on failure.

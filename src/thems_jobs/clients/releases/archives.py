@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 COMPRESSION = 6  # gzip level; higher levels take three times as long and save 2 %
 COMPONENT_PATH = re.compile(r"wp-content/((?:plugins|themes)/[^/]+)/")
 LANGUAGES, SETTINGS = "wp-content/languages/", ".release.json"
-RETAINED, RETAINED_IN_BUCKET = 5, 20  # in the local cache and the bucket, besides those that the record refers to
+RETAINED, RETAINED_IN_BUCKET = 5, 20  # in the local cache and the bucket, besides those that are needed
 NEW, NEW_S = ".new-", 86400.0  # prefix of temporary files, and the age at which they are deleted
 ARCHIVE_NAME = re.compile(r"([0-9a-f]{64})\.tar\.gz")
 
@@ -77,12 +77,14 @@ class Archives:
         """Return whether a release is in the local cache."""
         return self._path(release).exists()
 
-    def upload(self, release: str, needed: Collection[str] = ()) -> None:
-        """Upload a release unless the bucket has it, then prune old archives, except those in `needed`."""
+    def upload(self, release: str, needed: Collection[str] | None = ()) -> None:
+        """Upload a release unless the bucket has it, then prune old archives, except those in `needed` (None: all)."""
         if self._objects and self.is_cached(release) and not self._objects.list_sizes(release):
             self._objects.ensure_bucket()
             with self._path(release).open("rb") as file:
                 self._objects.write(f"{release}.tar.gz", file)
+        if needed is None:
+            return
         if self._objects:
             written_at = self._objects.list_modified_times()
             archives = sorted(

@@ -8,6 +8,8 @@ from functools import cached_property
 from typing import BinaryIO, cast
 
 from minio import Minio
+from minio.commonconfig import CopySource
+from minio.datatypes import Object
 from minio.error import S3Error
 
 from thems_jobs.clients import Readable
@@ -103,6 +105,34 @@ class Objects:
         ):
             yield cast(Readable, response)
 
+    def revive(self, at: float) -> int:
+        """Make the version of the second `at` (Unix time) current again, for each object that was deleted since.
+
+        Return their number. Nothing is deleted. An object that was only overwritten stays: a failback does that.
+        """
+        with self._client("its deleted objects cannot be restored") as s3:
+            # Delete markers follow all versions of their page, so the listing is not in order.
+            deleted, current, then = set[str](), dict[str, str | None](), dict[str, Object]()
+            for one in s3.list_objects(self.bucket, recursive=True, include_version=True):
+                name, is_latest = str(one.object_name), str(one.is_latest).lower() == "true"
+                if _get_time(one) < at + 1 and not is_latest:
+                    then[name] = max(then.get(name, one), one, key=_get_time)
+                elif _get_time(one) >= at + 1 and one.is_delete_marker:
+                    deleted.add(name)
+                elif _get_time(one) >= at + 1 and is_latest:
+                    current[name] = one.etag
+            lost = [
+                old for name, old in then.items()
+                if name in deleted and not old.is_delete_marker and current.get(name) != old.etag
+            ]  # fmt: skip
+
+            def copy(old: Object) -> None:
+                name = str(old.object_name)
+                s3.copy_object(self.bucket, name, CopySource(self.bucket, name, version_id=old.version_id))
+
+            with ThreadPoolExecutor(AT_ONCE) as pool:
+                return len([*pool.map(copy, lost)])
+
     def remove(self, name: str) -> None:
         """Delete all versions of an object, except those still under Object Lock."""
         with self._client(f"{name} cannot be removed") as s3:
@@ -117,6 +147,10 @@ class Objects:
             for folder in (folder for folder in folders if folder < end):
                 versions = list(s3.list_objects(self.bucket, folder, recursive=True, include_version=True))
                 list(pool.map(lambda one: _remove(s3, self.bucket, str(one.object_name), one.version_id), versions))
+
+
+def _get_time(version: Object) -> float:
+    return version.last_modified.timestamp() if version.last_modified else 0.0
 
 
 def _remove(s3: Minio, bucket: str, name: str, version: str | None) -> None:

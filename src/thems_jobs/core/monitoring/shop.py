@@ -13,6 +13,7 @@ from thems_jobs.core.times import format_time
 
 INTERVAL_S, TIMEOUT_S = 15, 10  # between two checks; for each of a check's requests
 MAINTENANCE = "maintenance since "  # begins the check's result, before a Unix time
+CANNOT_PAY = "cannot pay"  # begins it if only the payment would fail
 IS_CHECKED = "{$THEMS.SHOP.CHECKED}"  # host macro: 1 if the platform runs the check
 # Item name and unit, by field of QUERY. Each covers one minute.
 METRICS = {
@@ -97,13 +98,17 @@ def is_checked(platform: Platform) -> bool:
     return platform.shop is not None and platform.logs is not None
 
 
-def build_check_settings(platform: Platform) -> dict[str, Any]:
-    """Return how `thems-shop-check` reaches the shop. The platform must have one."""
+def build_check_settings(platform: Platform, payments: bool = False) -> dict[str, Any]:
+    """Return how `thems-shop-check` reaches the shop. The platform must have one.
+
+    Without `payments`, an outage of the provider passes: it must not halt a job, or roll a release back.
+    """
     assert platform.shop  # noqa: S101 - callers check it
     balancing = platform.balancing
     return {
         "url": platform.shop.url, "vip": balancing.vip, "tls": balancing.https is not None,
         "port": balancing.https.port if balancing.https else balancing.port, "timeout_s": TIMEOUT_S,
+        **({"payments": True} if payments else {}),
     }  # fmt: skip
 
 
@@ -117,7 +122,7 @@ def judge_health(problem: str, metrics: Mapping[str, float], zone: str = "UTC") 
     if problem.startswith(MAINTENANCE):
         return Health(describe_maintenance(float(problem.removeprefix(MAINTENANCE)), zone), "maintenance-mode")
     if problem:
-        return Health(f"Customers {problem}", "shop-down")
+        return Health(f"Customers {problem}", "payments-down" if problem.startswith(CANNOT_PAY) else "shop-down")
     for alert in ALERTS:
         if all(metrics.get(name, 0) >= limit for name, limit in alert.limits.items()):
             return Health(alert.text.format(f"{metrics[next(iter(alert.limits))]:.0f}"), alert.runbook)

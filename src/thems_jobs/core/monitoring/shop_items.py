@@ -8,6 +8,8 @@ from thems_jobs.core.monitoring.shop import ALERTS, IS_CHECKED, METRICS, Alert
 from thems_jobs.core.monitoring.triggers import AGENT, TEXT, TRAPPER, VALUE, Json, build_trigger, make_uuid
 
 CHECK = "thems.shop[check]"  # "" or "cannot browse: REASON" or "cannot buy: REASON"
+PAYMENTS = "thems.shop[payments]"  # "" or "cannot pay: REASON"; no value while the check fails
+NO_LOGS, CHECKS_MEANWHILE = "3m", 9  # a metric covers 70 s, so full or stalled logs ring within five minutes
 NO_DATA = "10m"  # longer than the first provision takes to create the load balancers
 # The values arrive every 15 s and cover a minute. So a single burst, as in a failover, is in at most four of them.
 PROBLEM_VALUES, RECOVERY_VALUES = "#5", "#4"
@@ -21,7 +23,8 @@ def build_items(template: str) -> list[Json]:
         _build_item(template, f"thems.shop[{field}]", name, **TRAPPER, value_type="FLOAT", units=unit)
         for field, (name, unit) in METRICS.items()
     ]
-    return [_build_item(template, CHECK, "Synthetic check", **TRAPPER, **TEXT), *metrics]
+    checks = {CHECK: "Synthetic check", PAYMENTS: "Payment check"}
+    return [*(_build_item(template, key, name, **TRAPPER, **TEXT) for key, name in checks.items()), *metrics]
 
 
 def build_disk_item(template: str) -> Json:
@@ -59,6 +62,13 @@ def build_triggers(template: str) -> list[Json]:
         f"{_count_failures(check, WITHIN)}>={FAILED_CHECKS} and {_count_failures(check, '#1')}=1",
         f"Customers {VALUE}", "Find the broken tier: thems-jobs status", f"{_count_failures(check, RECOVERY_VALUES)}=0",
     )  # fmt: skip
+    payments = f"/{template}/{PAYMENTS}"
+    no_payments = build_trigger(
+        "shop payments fail", Kind("Payments fail", Severity.DISASTER, "payments-down"),
+        f"{_count_failures(payments, WITHIN)}>={FAILED_CHECKS} and {_count_failures(payments, '#1')}=1",
+        f"Customers {VALUE}", "Test the payment settings in wp-admin",
+        f"{_count_failures(payments, RECOVERY_VALUES)}=0",
+    )  # fmt: skip
     no_check = build_trigger(
         "shop check is silent", Kind("No data from the synthetic check", Severity.HIGH, "shop-unmonitored"),
         f"nodata({check},{NO_DATA})=1 and {IS_CHECKED}=1",
@@ -68,11 +78,12 @@ def build_triggers(template: str) -> list[Json]:
     no_metrics = build_trigger(
         "shop metrics are missing", Kind("No data from the access log", Severity.AVERAGE, "shop-unmonitored"),
         # While the check fails, the load balancers may be down, and that is reported already.
-        f"nodata({pages},{NO_DATA})=1 and nodata({check},1m)=0 and {_count_failures(check, NO_DATA)}=0",
+        f"nodata({pages},{NO_LOGS})=1 and nodata({check},1m)=0 and {_count_failures(check, NO_LOGS)}=0"
+        f" and count({check},{NO_LOGS})>={CHECKS_MEANWHILE}",
         "Customers may see errors, unnoticed: the load balancers' access log does not arrive",
-        "Check log shipping: thems-jobs status", f"nodata({pages},{NO_DATA})=0",
+        "Check log shipping: thems-jobs status", f"nodata({pages},{NO_LOGS})=0",
     )  # fmt: skip
-    return [fails, *(_build_alert(template, alert) for alert in ALERTS), no_check, no_metrics]
+    return [fails, *(_build_alert(template, alert) for alert in ALERTS), no_payments, no_check, no_metrics]
 
 
 def _build_alert(template: str, alert: Alert) -> Json:

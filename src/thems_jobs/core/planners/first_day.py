@@ -13,6 +13,7 @@ from thems_jobs.core.machines.gates import check_record
 from thems_jobs.core.plan import Action, Change, Plan, Step, add_predecessors, chain, merge_changes
 from thems_jobs.core.planners.predict import predict_plan
 from thems_jobs.core.roles.balancer import BalancerFacts, list_certificate_domains
+from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.shop import deploy
 
@@ -94,6 +95,22 @@ def _plan_shop(platform: Platform, facts: Facts, after: Facts, release: str) -> 
 def plan_activation(platform: Platform, facts: Facts) -> Plan:
     """Plan to finish the deployment of the current release. `up` never looks for a newer one."""
     return deploy.plan(platform, facts, facts.known_record.delivered.release, "it lacks the current release")
+
+
+def add_first_backup(platform: Platform, whole: Plan) -> Plan:
+    """Return the plan with a backup, and its restore test."""
+    settings = get_cluster_config(platform)
+    steps = [Step(action, deploy.DATABASE) for action in (Action.BACKUP, Action.VERIFY_BACKUP)]
+    note = f"Last, the first backup goes to {settings.backup if settings else ''}, and a temporary VM verifies it."
+    return append_steps(whole, steps, (note,))
+
+
+def append_steps(whole: Plan, steps: Sequence[Step], notes: Sequence[str]) -> Plan:
+    """Return the plan with these steps in a row at its end, unless it is refused. They stand for later stages."""
+    if whole.refusals:
+        return whole
+    after = frozenset(step.key for step in whole.steps)
+    return replace(whole, steps=(*whole.steps, *chain(steps, after)), notes=(*whole.notes, *notes))
 
 
 def _chain_plans(plans: Sequence[Plan]) -> Plan:

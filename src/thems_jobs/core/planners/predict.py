@@ -60,7 +60,7 @@ def predict_step(platform: Platform, facts: Facts, plan: Plan, step: Step) -> Fa
         kept = {name: intent for name, intent in facts.known_record.intents.items() if name in wanted}
         there = {k: v for k, v in facts.machines.items() if k in wanted or v.begun}
         return replace(facts, record=replace(facts.known_record, intents=kept), machines=there)
-    if step.action in (Action.TEST_RELEASE, Action.PUBLISH, Action.WATCH_ERRORS):
+    if step.action in (Action.TEST_RELEASE, Action.PUBLISH, Action.RETURN_RELEASE, Action.WATCH_ERRORS):
         return deploy.predict_release_state(facts, step)
     if step.action is Action.CONFIGURE_BUCKET:
         return predict_bucket(facts, step)

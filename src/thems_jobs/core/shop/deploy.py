@@ -188,6 +188,8 @@ def predict_release_state(facts: Facts, step: Step) -> Facts:
             delivered = mark_tested(delivered, step.note)
         case Action.PUBLISH:
             delivered = mark_published(delivered, step.note, facts.at)
+        case Action.RETURN_RELEASE:
+            delivered = ReleaseState(step.note)
         case Action.WATCH_ERRORS:
             delivered = replace(delivered, since=0.0)
     return replace(facts, record=replace(record, delivered=delivered))

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 
 from thems_jobs.clients.victorialogs import Logs
 from thems_jobs.core import humanize
@@ -31,6 +32,7 @@ from thems_jobs.core.plan import Action
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import ThemsError, Unreachable, parsing_response
 from thems_jobs.ops.clients import Clients
+from thems_jobs.ops.monitoring.run_queue import RunQueue
 
 log = logging.getLogger(__name__)
 
@@ -65,16 +67,21 @@ def open_logs(platform: Platform, clients: Clients) -> Logs:
 
 def log_outcome(platform: Platform, clients: Clients, outcome: Outcome) -> Outcome:
     """Log a run's outcome. Return it with a count of the requests, and with the entries that explain a halt."""
+    unsent = [build_log_entry(outcome), *(RUN_LOG_FIELDS | line for line in build_event_entries(outcome))]
+    queue = RunQueue(Path(platform.shop.cache_folder) / "unsent-runs") if platform.shop else None
     try:
         logs = open_logs(platform, clients)
-        logs.write(build_log_entry(outcome))
-        for line in build_event_entries(outcome):
-            logs.write(RUN_LOG_FIELDS | line)
+        while unsent:
+            logs.write(unsent[0])
+            del unsent[0]
+        if queue:
+            queue.flush(logs.write)
         if outcome.exit is ExitCode.HALTED:
             with parsing_response("VictoriaLogs", "the query for recent errors"):
                 outcome = replace(outcome, lines=_fetch_last_errors(platform, clients, logs, outcome))
     except ThemsError as error:
-        log.warning("This run was not recorded on the log server: %s", error)
+        is_queued = queue and queue.add(unsent, outcome.ended_at)
+        log.warning("This run was not recorded on the log server%s: %s", " yet" if is_queued else "", error)
         return outcome
     return _count_served(logs, outcome)
 

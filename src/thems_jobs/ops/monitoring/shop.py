@@ -16,7 +16,7 @@ def observe_shop(platform: Platform, clients: Clients, facts: Facts) -> shop.Hea
     """
     if platform.shop is None or not (facts.known_record.delivered.release or isinstance(facts.record, Unknown)):
         return None
-    settings = shop.build_check_settings(platform)
+    settings = shop.build_check_settings(platform, payments=True)
     problem = check_shop(settings) and check_shop(settings)
     return shop.judge_health(problem, _fetch_metrics(platform, clients), platform.time_zone)
 

@@ -1,5 +1,6 @@
 """Galera members: queried in parallel, changed one at a time."""
 
+import logging
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -43,6 +44,7 @@ from thems_jobs.errors import StepFailed, ThemsError, Transient
 from thems_jobs.ops import binlog_archive
 from thems_jobs.ops.clients import Clients, DatabaseClients, require_database_clients
 from thems_jobs.ops.effects import Effects
+from thems_jobs.ops.release_history import record_deployment
 from thems_jobs.ops.roles import proxy
 from thems_jobs.ops.roles.proxy import query_proxies
 from thems_jobs.ops.roles.stopped_vms import split_stopped
@@ -375,6 +377,8 @@ def _await_size(clients: Clients, left: str, addresses: Mapping[str, str], expec
 
 def back_up(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
     """Back up a serving member to the platform's backup storage, and prune the binlog archive."""
+    for warning in record_deployment(platform, clients, facts.known_record.delivered):
+        logging.getLogger(__name__).warning("%s", warning)
     save_backup(require_database_clients(clients), facts, step, stopped=False)
     binlog_archive.prune(platform, clients, facts)
     return {}

@@ -71,7 +71,7 @@ def _shop_check(platform: Platform) -> dict[str, Any]:
         "zabbix": get_server_address(platform.zabbix, "127.0.0.1") if platform.zabbix else "", "host": platform.name,
         "logs": f"127.0.0.1:{UI_PORT}", "query": shop.QUERY, "interval_s": shop.INTERVAL_S,
     }  # fmt: skip
-    return {"shop_check_settings": shop.build_check_settings(platform) | reporting}
+    return {"shop_check_settings": shop.build_check_settings(platform, payments=True) | reporting}
 
 
 def _telegram(platform: Platform) -> dict[str, Any]:

@@ -13,7 +13,7 @@ from thems_jobs.clients.certificates import fetch_shop_ca
 from thems_jobs.clients.haproxy_stats import fetch_response_stats
 from thems_jobs.clients.releases.archives import read_release_settings
 from thems_jobs.config.platform_file import SECRET_LIMIT
-from thems_jobs.config.site_file import read_secret
+from thems_jobs.config.site_file import locate_secret, read_secret
 from thems_jobs.config.yaml_loader import read_text
 from thems_jobs.core.canary import CanaryResult, evaluate_canary, plan_synthetic_requests
 from thems_jobs.core.config_digest import set_trusted_cas
@@ -252,7 +252,8 @@ def deploy_release(clients: Clients, facts: Facts, machine: Machine, release: st
     with open_release_archive(clients, facts, release) as archive:
         settings = read_release_settings(release, archive)  # never let a VM choose which files are read
     if needs_secrets:
-        values = {name: read_secret(secret["file"]) for name, secret in settings.get("secrets", {}).items()}
+        files = {name: secret["file"] for name, secret in settings.get("secrets", {}).items()}
+        values = {name: read_secret(locate_secret(path, clients.shop_key_file)) for name, path in files.items()}
         clients.releases.store_secrets(machine.name, machine.address, release, values)
     elif settings.keys() & {"secrets", "packages"}:
         detail = "its thems-release is too old for secret constants and packages."

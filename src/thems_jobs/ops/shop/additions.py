@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 from thems_jobs.clients.releases import Content, read_folder
 from thems_jobs.clients.releases.components import compute_checksum
-from thems_jobs.config.site_file import read_secret
+from thems_jobs.config.site_file import locate_secret, read_secret
 from thems_jobs.config.yaml_loader import build_config_error, read_text
 from thems_jobs.core.shop.extras import Source, list_secret_files, normalize_redirect
 from thems_jobs.core.shop.lockfile import SITE, Locked
@@ -40,9 +40,8 @@ class Additions:
         """{name: {"file", "fingerprint"}}. A fingerprint shows a rotation, and is an HMAC with the shop's key."""
         files = list_secret_files(self.site.constants)
         key = read_text(Path(self.key_file), "shop key").encode() if files else b""
-        digests = {
-            name: hmac.digest(key, f"constant {name} {read_secret(files[name])}".encode(), "sha256") for name in files
-        }
+        values = {name: read_secret(locate_secret(path, self.key_file)) for name, path in files.items()}
+        digests = {name: hmac.digest(key, f"constant {name} {values[name]}".encode(), "sha256") for name in files}
         return {name: {"file": files[name], "fingerprint": digest.hex()} for name, digest in digests.items()}
 
     @cached_property

@@ -14,8 +14,10 @@ from thems_jobs.core.shop import deploy
 from thems_jobs.core.shop.lockfile import Lock, record_previous_versions
 from thems_jobs.core.shop.manifest import Manifest
 from thems_jobs.errors import UsageError
+from thems_jobs.ops.binlog_archive import get_backups
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.perform import guard_by_lease
+from thems_jobs.ops.release_history import list_needed_releases, record_deployment
 from thems_jobs.ops.shop.repository import SiteFiles
 
 
@@ -36,10 +38,15 @@ def publish_release(platform: Platform, clients: Clients, facts: Facts, built: R
         raise ValueError("a release on a platform that has no shop")
     machine = deploy.list_machines_with_release(platform, facts, release)[0]
     result = clients.releases.migrate(machine.name, machine.address, release, build_install_settings(shop, built.site))
-    _write_lockfile(shop, built, str(result["php"]))
-    had = facts.known_record.delivered
+    lock, had, backups = (
+        _write_lockfile(shop, built, str(result["php"])),
+        facts.known_record.delivered,
+        get_backups(clients),
+    )
     if clients.archives:
-        clients.archives.upload(release, (had.release, had.before, had.undone, had.tried))
+        named = list_needed_releases(backups) if backups else set()
+        needed = None if named is None else {had.release, had.before, had.undone, had.tried, *named}
+        clients.archives.upload(release, needed)
     now = clients.clock.now()
 
     def change(record: Record) -> Record:
@@ -50,22 +57,23 @@ def publish_release(platform: Platform, clients: Clients, facts: Facts, built: R
     record = clients.proxmox.change_record(guard_by_lease(facts, change))
     admin = shop.administrator
     where = f"log in at {shop.url}/wp-admin/ as {admin.name}; the password is in {admin.password_file}"
-    warnings = tuple(result.get("warnings", ()))
+    warnings = (*result.get("warnings", ()), *record_deployment(platform, clients, record.delivered, lock))
     return StepResult(record=record, message=where if result["installed"] else "", warnings=warnings)
 
 
-def _write_lockfile(shop: ShopConfig, built: Release, php: str) -> None:
-    """Write the lock file of the deployed release next to the manifest."""
+def _write_lockfile(shop: ShopConfig, built: Release, php: str) -> Lock:
+    """Write the lock file of the deployed release next to the manifest, and return it."""
     first = "Update the shop" if len(built.changed) != 1 else f"Update {built.changed[0]}"
     files, new = SiteFiles(shop), replace(record_previous_versions(built.old, built.new), php=php)
     with files.lock_folder():
         files.write_lockfile(new, "\n".join([first, "", *built.changed]))
+    return new
 
 
-def build_install_settings(shop: ShopConfig, site: Manifest) -> dict[str, object]:
+def build_install_settings(shop: ShopConfig, site: Manifest | None) -> dict[str, object]:
     """Return the settings for the first installation. Generate the administrator's password if there is none."""
     admin = {"name": shop.administrator.name, "email": shop.administrator.email, "password": _password(shop)}
-    return {"title": site.title, "language": site.language, "administrator": admin}
+    return {"title": site.title if site else "", "language": site.language if site else "", "administrator": admin}
 
 
 def _password(shop: ShopConfig) -> str:

@@ -58,6 +58,14 @@ function thems_check_writes(): void
         ON DUPLICATE KEY UPDATE option_value = VALUES(option_value)", THEMS_STAMP, time());
 }
 
+/** Return why nobody can pay, or ''. A gateway answers through the filter, from a cache: this page is public. */
+function thems_find_payment_problem(): string
+{
+    $is_enabled = static fn($gateway): bool => $gateway->enabled === 'yes' && !str_starts_with($gateway->id, 'thems_payu_');
+    $has_none = class_exists('WooCommerce') && !array_filter(WC()->payment_gateways()->payment_gateways(), $is_enabled);
+    return $has_none ? 'no payment method is enabled' : (string) apply_filters('thems_payment_problem', '');
+}
+
 if (!is_file('/srv/shop/current/wp-load.php')) {
     thems_respond(503, ['error' => 'a web server has no release']);
 }
@@ -76,6 +84,7 @@ if ($cookie) {
 }
 thems_respond(200, [
     'cookie' => $cookie,
+    'payments' => isset($_GET['payments']) && ($products || !class_exists('WooCommerce')) ? thems_find_payment_problem() : '',
     'product' => $products ? get_permalink($products[0]) : '',
     'cart' => $cart > 0 && get_post_status($cart) === 'publish' ? get_permalink($cart) : '',
 ]);

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from thems_jobs.core.facts import Unknown
 
+JOURNAL = "journal/"  # follows the prefix of the backups' names
 NO_DATABASE = "it contains no database"  # the damage of a backup that is otherwise whole
 
 
@@ -93,6 +94,12 @@ class Backup:
     recoverable_from: float | None = None  # Unix time since which the archive was without a gap, when last checked
     recovery: Recovery | None = None  # set if it is the result of a replay
     version: str = field(default="", compare=False)  # of the database server that wrote it
+    is_restoring: bool = False  # a restore of it has not reopened the shop yet
+
+    @property
+    def point_at(self) -> float:
+        """The Unix time of its recovery point."""
+        return self.recovery.at if self.recovery else self.at
 
     @property
     def data_at(self) -> float:

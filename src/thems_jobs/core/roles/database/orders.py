@@ -95,7 +95,8 @@ def describe_loss(orders: Sequence[Order] | None) -> list[str]:
 def summarize_loss(orders: Sequence[Order]) -> str:
     """Return a short sentence on the lost orders."""
     new = [one for one in orders if one.is_new]
-    return f"Lost: {_format_total(new)}." if new else "No order is lost."
+    # It may be a new, empty one. So this cannot say that nothing is lost.
+    return f"Lost: {_format_total(new)}." if new else "The replaced database had no newer order."
 
 
 def format_csv(orders: Sequence[Order]) -> str:

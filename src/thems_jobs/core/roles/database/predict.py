@@ -88,6 +88,9 @@ def _predict_member_states(facts: Facts, step: Step) -> Facts:
             now = replace(now, uuid=NIL_UUID, seqno=-1, emptied_for=backup, emptied_at=facts.at)
         case Action.RESTORE_DB if loaded:
             now = replace(now, uuid=loaded.uuid, seqno=loaded.seqno)
+            backups = tuple(replace(one, is_restoring=one is loaded) for one in backups)
+        case Action.REOPEN:
+            backups = tuple(replace(one, is_restoring=False) for one in backups)
         case Action.BOOTSTRAP | Action.AWAIT_SYNC:
             now = replace(now, running=True, view="member", uuid=running.uuid, seqno=running.seqno)
     return facts.updated(replace(known, all_member_states={**seen, step.target: now}, backups=backups, damage=damage))

@@ -31,6 +31,7 @@ class Target:
     at: float = math.inf
     cluster: str = ""  # the first eight digits of its UUID
     gtid: int = 0
+    history: str = ""  # with `at`: the UUID of the only cluster that counts
 
     @property
     def key(self) -> str:
@@ -75,6 +76,7 @@ def find_start(backups: Iterable[Backup], target: Target) -> tuple[Position, Bac
         (one, backup)
         for one, backup in archive.list_positions(backups)
         if (one.uuid.startswith(target.cluster) and one.gtid < target.gtid if target.cluster else one.at <= target.at)
+        and one.uuid.startswith(target.history)
     ]
     return before[-1] if before else None
 

@@ -1,4 +1,4 @@
-"""Database restore: the steps that replace the data of all members with that of one backup.
+"""Restore: the steps that replace the data of all members with that of one backup, and bring its release back.
 
 The backup is read to its end before anything stops. The current data is backed up, and that backup is read too, before
 anything is wiped. Each node records the backup for which it was last wiped. An interrupted restore therefore resumes
@@ -7,6 +7,7 @@ where it stopped, and never deletes what was written after the cluster came back
 
 import math
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 from thems_jobs.core import humanize
 from thems_jobs.core.facts import Facts, Unknown, parse_machine_number
@@ -20,6 +21,9 @@ from thems_jobs.core.roles.database.replay import Target
 from thems_jobs.core.rules import TierUsage
 from thems_jobs.core.schema.database import DatabaseCluster
 from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.shop import deploy
+from thems_jobs.core.shop.history import RecoveryFacts
+from thems_jobs.core.shop.lockfile import summarize_changes
 from thems_jobs.core.times import format_local_iso
 
 MAX_BACKUPS_LISTED = 10  # in a refusal, newest first
@@ -49,7 +53,7 @@ def describe_result(backups: Sequence[Backup], source: Target | str, zone: str) 
     if backup and backup.recovery and all(one.uuid == backup.uuid for one in backup.positions):
         return "The replay is done, and the shop is unchanged. The restore has its own plan.", ()
     before = find_backup_before_restore(backups)
-    message = f"The database is restored to {source if isinstance(source, str) else source.describe(zone)}."
+    message = f"The shop is restored to {source if isinstance(source, str) else source.describe(zone)}."
     return message, ("To undo that:", f" thems-jobs restore {before.name}") if before else ()
 
 
@@ -83,6 +87,9 @@ def plan(platform: Platform, facts: Facts, source: Target | str, since: float) -
     new = {name: state for name, state in seen.items() if name not in old}
     started = _steps_to_start(facts, backup, new, next(iter(seen), ""))
     steps = [*emptied, *chain(started, frozenset(step.key for step in emptied))]
+    is_closed = backup.is_restoring or any(step.action is Action.RESTORE_DB for step in steps)
+    shop = _plan_release(platform, facts) if is_closed else Plan()
+    steps = _add_shop(steps, shop, next(iter(seen))) if is_closed and seen else steps
     bootstrapped = {step.target for step in steps if step.action is Action.BOOTSTRAP}
     waiting = [
         name for name in seen if name not in bootstrapped and (name in old or not members.has_joined(facts, name))
@@ -98,8 +105,59 @@ def plan(platform: Platform, facts: Facts, source: Target | str, since: float) -
     gone = idle.plan_idle_removal(platform, facts, {settings.tier: TierUsage()}, standby, "it has the old data")
     first = frozenset(step.key for step in gone.steps)
     steps = [*gone.steps, *(add_predecessors(step, first) if step.action is Action.WIPE_DB else step for step in steps)]
-    notes = _describe_result(backup, known.loss, platform.time_zone) if old else ()
-    return Plan(tuple(steps), tuple(refusals), (*gone.changes, *changes), notes=notes)
+    notes = (*_describe_result(backup, known.loss, platform.time_zone), *shop.notes) if old else ()
+    changes = (*gone.changes, *changes, *shop.changes)
+    return Plan(tuple(steps), tuple(refusals), changes, shop.slots, shop.warnings, notes=notes)
+
+
+def _plan_release(platform: Platform, facts: Facts) -> Plan:
+    """Return the steps to the release of the recovery point. The notes say which release the shop will have."""
+    found, live = facts.get(RecoveryFacts), facts.known_record.delivered.release
+    if found.deployment is None:
+        reason = "is no longer stored" if found.is_lost else "is not recorded"
+        note = f"The release of that moment {reason}. The current one stays, and its migrations run first."
+        return Plan(notes=(note,) if live else ())
+    release = found.deployment.release
+    steps = deploy.plan(platform, facts, release, f"gets release {release[:12]} of the recovery point")
+    # No migration runs, and without web servers, new ones get the release that the record names.
+    record = [Step(Action.RETURN_RELEASE, deploy.DATABASE, note=release)] * (release != live)
+    own = [replace(step, after=frozenset()) for step in steps.steps if step.action in deploy.STEPS]
+    steps = replace(steps, steps=(*record, *own), refusals=())
+    if release == live:
+        return replace(steps, notes=(f"Release {release[:12]} was live then, and stays.",))
+    later = " The next wordpress-update deploys the newer versions again: if one did the damage, pin it first."
+    return replace(steps, notes=(f"Release {release[:12]} was live then, and returns.{later if live else ''}",))
+
+
+def _add_shop(steps: Sequence[Step], release: Plan, first: str) -> list[Step]:
+    """Return the database's steps with the release's, and the step on the node `first` that reopens the shop.
+
+    The release is unpacked while the shop is open. It is activated when the old data is gone, so that neither release
+    ever runs on the other's data.
+    """
+    unpack = [step for step in release.steps if step.action is Action.UNPACK_RELEASE]
+    ready = (Action.UNPACK_RELEASE, Action.WIPE_DB, Action.RETURN_RELEASE)
+    first_steps = frozenset(step.key for step in (*steps, *release.steps) if step.action in ready)
+    switch = [add_predecessors(step, first_steps - {step.key}) for step in release.steps if step not in unpack]
+    unpacked = frozenset(step.key for step in unpack)
+    before = [*unpack, *(add_predecessors(step, unpacked) for step in steps), *switch]
+    return [*before, Step(Action.REOPEN, first, frozenset(step.key for step in before))]
+
+
+def describe_leftovers(held: Mapping[str, int], books: Mapping[str, int], stays_closed: bool) -> list[str]:
+    """Return what staff must look at. `held` counts actions by hook; `books` is the output of restore-books.php."""
+    count, found = humanize.format_count, list[str]()
+    if held:
+        hooks = summarize_changes([f"{number} of {hook!r}" for hook, number in held.items()])
+        actions = count(sum(held.values()), "scheduled action is", "scheduled actions are")
+        found.append(f"{actions} held, having perhaps run already: {hooks}. Run or cancel them in wp-admin.")
+    if books.get("set_back"):
+        found.append(f"{count(books['set_back'], 'order was', 'orders were')} set back: see wp-admin before shipping.")
+    if books.get("flagged"):
+        found.append(f"{count(books['flagged'], 'payment needs', 'payments need')} a decision in wp-admin.")
+    if books.get("unchecked"):
+        found.append(f"{count(books['unchecked'], 'payment is', 'payments are')} not reconciled yet. WP-Cron goes on.")
+    return found + ["Maintenance mode is on, as before. To open the shop: thems-jobs maintenance off"] * stays_closed
 
 
 def find_unread_backup(platform: Platform, facts: Facts, source: Target | str, since: float) -> Backup | None:

@@ -106,6 +106,6 @@ def test_the_shop_counts_as_restored_only_once_a_cluster_has_started_from_the_re
     restored = replace(replayed, positions=(Position("new", 7, AT + 120),))
     message, advice = describe_result([undo, restored], target, "UTC")
     assert (message, advice[-1]) == (
-        f"The database is restored to {target.describe('UTC')}.",
+        f"The shop is restored to {target.describe('UTC')}.",
         " thems-jobs restore undo",
     )

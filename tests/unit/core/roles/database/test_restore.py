@@ -11,11 +11,14 @@ from tests.support.sample_platforms import serving
 from thems_jobs.core.facts import Facts, Phase, Unknown, UnmanagedVm
 from thems_jobs.core.plan import Action, Plan, Step, find_ready_steps
 from thems_jobs.core.planners import predict
+from thems_jobs.core.record import Record, ReleaseState
 from thems_jobs.core.roles.database import restore
 from thems_jobs.core.roles.database.facts import NO_DATABASE, Backup, DatabaseFacts, MemberState, Position, Recovery
 from thems_jobs.core.roles.database.members import NIL_UUID
 from thems_jobs.core.roles.database.replay import Target
 from thems_jobs.core.runs import approval
+from thems_jobs.core.shop.deploy import InstalledReleases
+from thems_jobs.core.shop.history import Deployment, RecoveryFacts
 
 OLD = "shop-db-3-20261201T010000Z"
 NAMES = ("shop-db-1", "shop-db-2", "shop-db-3")
@@ -208,7 +211,7 @@ def test_the_backup_that_undoes_a_restore_is_the_last_one_before_it() -> None:
     replayed = replace(take(4000, "replayed"), recovery=Recovery(Target(3000).key, 3000))
     backups = [take(6000, "afterwards"), replayed, take(3500, "before"), restored]
     advice = ("To undo that:", " thems-jobs restore before")
-    assert restore.describe_result(backups, OLD, "UTC") == (f"The database is restored to {OLD}.", advice)
+    assert restore.describe_result(backups, OLD, "UTC") == (f"The shop is restored to {OLD}.", advice)
 
 
 def list_targets(facts: Facts, action: Action) -> list[str]:
@@ -296,3 +299,55 @@ def test_a_resumed_restore_announces_no_loss_once_the_old_data_is_wiped() -> Non
     states = {name: replace(s, emptied_for=OLD) for name, s in standings(facts).items()}
     assert "is removed from the shop" in plan(facts).notes[0]
     assert plan(seeing(facts, all_member_states=states)).notes == ()
+
+
+THEN, NOW = "a" * 64, "b" * 64
+
+
+def with_release(recovery: RecoveryFacts, live: str = NOW) -> Facts:
+    """Return the facts of a shop whose web servers run the release `live`."""
+    facts = damaged(90, 90, 90)
+    web = {one.name: InstalledReleases(live, frozenset({live})) for one in facts.list_machines("web")}
+    assert web
+    return seeing(facts, record=Record(delivered=ReleaseState(live)), installed=web).updated(recovery)
+
+
+@pytest.mark.parametrize("live", [NOW, ""], ids=["a newer release", "an empty site"])
+@pytest.mark.parametrize("seed", range(20))
+def test_no_release_runs_on_the_data_of_another(seed: int, live: str) -> None:
+    chance, facts, done = random.Random(seed), with_release(RecoveryFacts(Deployment(THEN)), live), list[Action]()
+    approved = approval.approve(plan(facts), "anna", 0, "")
+    assert f"Release {THEN[:12]} was live then, and returns." in plan(facts).notes[-1]
+    while (remaining := plan(facts)).steps:
+        assert approval.covers(approved, remaining)
+        step = chance.choice(find_ready_steps(remaining, frozenset()))
+        facts = predict.predict_step(PLATFORM, facts, remaining, step)
+        done.append(step.action)
+    order = [Action.UNPACK_RELEASE, Action.STOP_DB, Action.WIPE_DB, Action.RETURN_RELEASE, Action.ACTIVATE_RELEASE]
+    order += [Action.REOPEN, Action.JOIN]
+    ranks = [order.index(action) for action in done if action in order]
+    assert (ranks == sorted(ranks), {*ranks}) == (True, {*range(len(order))})
+    later = seeing(facts, record=Record(delivered=ReleaseState(NOW)))
+    assert not plan(later).steps, "a finished restore does not undo later deployments"
+
+
+@pytest.mark.parametrize(
+    ("recovery", "said"),
+    [
+        (RecoveryFacts(), "is not recorded. The current one stays, and its migrations run first"),
+        (RecoveryFacts(is_lost=True), "is no longer stored. The current one stays"),
+        (RecoveryFacts(Deployment(NOW)), "was live then, and stays"),
+    ],
+)
+def test_the_plan_says_why_the_release_stays(recovery: RecoveryFacts, said: str) -> None:
+    found = plan(with_release(recovery))
+    assert said in found.notes[-1]
+    assert {step.action for step in found.steps} & {Action.RETURN_RELEASE, Action.REOPEN} == {Action.REOPEN}
+
+
+def test_a_restore_is_only_plain_success_if_staff_have_nothing_to_look_at() -> None:
+    assert restore.describe_leftovers({}, {"set_back": 0, "flagged": 0, "unchecked": 0}, stays_closed=False) == []
+    found = restore.describe_leftovers({"ship": 2}, {"set_back": 1, "flagged": 3, "unchecked": 4}, stays_closed=True)
+    assert [" ".join(line.split()[:3]) for line in found] == [
+        "2 scheduled actions", "1 order was", "3 payments need", "4 payments are", "Maintenance mode is",
+    ]  # fmt: skip
