@@ -1,4 +1,4 @@
 /** Replicate object storage offsite. See storeReplicate.txt. */
 void call(Map settings = [:]) {
-    themsJob([command: 'store-replicate', parameters: [incremental: true, 'loop-minutes': 4]] + settings)
+    themsJob([command: 'store-replicate', parameters: [incremental: true, 'loop-minutes': 5]] + settings)
 }

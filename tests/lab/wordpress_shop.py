@@ -44,11 +44,11 @@ class Browser(requests.Session):
         url = f"{self.computer}{path}"
         return self.request(method, url, data=form or None, timeout=30, allow_redirects=False)
 
-    def log_in(self, shop: DatabaseShop) -> None:
-        """Log in as the administrator, with a nonce for the REST API."""
+    def log_in(self, shop: DatabaseShop, name: str = "admin", password: str = "") -> None:
+        """Log in, by default as the administrator, with a nonce for the REST API."""
         self.visit("GET", "/wp-login.php")
-        password = shop.layout.administrator_password.read_text().strip()
-        assert self.visit("POST", "/wp-login.php", log="admin", pwd=password, testcookie="1").status_code == 302
+        password = password or shop.layout.administrator_password.read_text().strip()
+        assert self.visit("POST", "/wp-login.php", log=name, pwd=password, testcookie="1").status_code == 302
         self.headers["X-WP-Nonce"] = self.visit("GET", "/wp-admin/admin-ajax.php?action=rest-nonce").text
 
 

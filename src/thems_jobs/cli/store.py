@@ -20,7 +20,7 @@ def store_replicate(
     incremental: Annotated[
         bool, typer.Option("--incremental", help="Copy only new objects; compare all nightly (for cron).")
     ] = False,
-    loop_minutes: Annotated[int, typer.Option(min=0, max=60, help="Repeat every minute for this long (for cron).")] = 0,
+    loop_minutes: Annotated[int, typer.Option(min=0, max=60, help="Repeat every 45 s for this long (for cron).")] = 0,
     max_delete: Annotated[
         int, typer.Option(metavar="NUMBER", min=0, help="Allow deleting this many objects from the replica.")
     ] = 0,

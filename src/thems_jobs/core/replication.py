@@ -26,7 +26,7 @@ METADATA_BACKUP_PREFIX = f"{METADATA_PREFIX}names/"  # object metadata backups; 
 DELETE_LIMIT_DIVISOR, DELETE_LIMIT_MIN = 20, 3  # 5 % of a bucket, or 3 objects, may be deleted without confirmation
 MAX_FAILURES_LISTED = 5  # distinct failures; most are alike
 DOWNLOADS_PREFIX = "woocommerce_uploads/"  # downloadable products, also stored by month
-MAX_LAG_S = 600.0  # a pass begins every minute; this allows for a late build and the nightly full sync
+MAX_LAG_S = 600.0  # a pass begins every 45 s; this allows for a late build and the nightly full sync
 CLOCK_MARGIN_S = 3600.0  # an object's time is by the store's clock, and may be the start of its upload
 FULL_SYNC_HOUR = 2  # the daily full sync is due from this hour, in the platform's time zone
 

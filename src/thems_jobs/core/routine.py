@@ -37,7 +37,7 @@ class TaskRun:
 
 def list_tasks(platform: Platform, calendar: str | None, once: bool = False) -> list[Task]:
     """Return the tasks that the platform has and does not skip. With `once`, each has one start, at 0."""
-    replicate = {"incremental": True} | ({} if once else {"loop-minutes": 4})
+    replicate = {"incremental": True} | ({} if once else {"loop-minutes": 5})
     events = {} if calendar is None else {"calendar": calendar}
     tasks = [
         *([Task("event-calendar", "scale", {**events, "yes": True}, (0,))] if events else []),

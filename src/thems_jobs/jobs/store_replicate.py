@@ -26,7 +26,8 @@ from thems_jobs.errors import Refused, ThemsError, Transient, Unreachable
 from thems_jobs.ops.replica_writer import ReplicationPair
 
 CONCURRENCY, LARGE, LARGE_CONCURRENCY = 16, 8 << 20, 2  # parallel transfers; fewer for objects over LARGE bytes
-PAUSE_S = 60.0  # from the start of one pass to the start of the next
+PAUSE_S = 45.0  # between the starts of two passes; with the binlog's 5 s and the pass itself, the RPO is a minute
+SLOW_PASS_S = 30.0
 SLOW_SCAN_PAUSE_S = 300.0  # between two scans of the upload buckets, if they are slow
 MAX_FAILURES = 10  # consecutive failures after which the target is considered down
 
@@ -70,7 +71,7 @@ def validate(platform: Platform, parameters: Parameters = Parameters()) -> list[
 
 
 def replicate(platform: Platform, options: Parameters, clock: Clock, for_s: float = 0.0) -> ReplicationResult:
-    """Replicate and return the result. Repeat every minute for `for_s` seconds, or until a pass has a problem.
+    """Replicate and return the result. Repeat every PAUSE_S for `for_s` seconds, or until a pass has a problem.
 
     The passes go on for as long as large objects are being copied.
     A dry run compares once and writes nothing. Raise Unreachable if either side is down, Refused if another site is the
@@ -96,7 +97,7 @@ def replicate(platform: Platform, options: Parameters, clock: Clock, for_s: floa
         is_over = summary.exit is not ExitCode.OK or began + PAUSE_S > until
         if is_over and (summary.exit is ExitCode.HALTED or not background):
             return summary
-        if this.scans and clock.now() - began > PAUSE_S / 2:  # a huge bucket must not hold up the binlog each minute
+        if this.scans and clock.now() - began > SLOW_PASS_S:  # a huge bucket must not hold up the binlog each time
             next_scan = began + SLOW_SCAN_PAUSE_S
         clock.wait([*background.values()] if is_over else (), max(0.0, began + PAUSE_S - clock.now()))
 

@@ -1,34 +1,44 @@
 """docs/how-to/disaster-recovery.md on lab VMs: the primary site is lost, and the shop is restored from its replica."""
 
 import re
+import shutil
+import threading
+import time
 from collections.abc import Iterator
-from contextlib import ExitStack
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
+import requests
 import yaml
 from minio import Minio
 
 from tests.lab.archiving_shop import find_window_end, pass_a_second
 from tests.lab.database_shop import DatabaseShop
+from tests.lab.old_woocommerce import NewShop, place_order, run_old_woocommerce
 from tests.lab.orders import connect
 from tests.lab.shop import RECORD
 from tests.lab.stages import restore
 from tests.lab.store_shop import move_backups_to_bucket, read_key
 from tests.lab.terminal import Terminal
 from tests.lab.wordpress_shop import Browser, picture, shopping, upload
+from tests.support.old_site import PREFIX
 from tests.support.s3_server import install_minio, key_of, s3_server
 from tests.support.waiting import eventually
 from thems_jobs.clients.s3 import Buckets
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.schema.store import BucketConfig, Store
+from thems_jobs.jobs.import_convert import get_secrets_folder
+from thems_jobs.jobs.store_replicate import PAUSE_S
 from thems_jobs.lab.first_day import change_platform
 from thems_jobs.netns import use_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3600)]
 PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "disaster-recovery.md"
 BUCKETS = ("uploads", "shop-files", "releases", "backups")
+ORDERS = f"SELECT id FROM {PREFIX}wc_orders"  # noqa: S608
 
 
 @pytest.fixture
@@ -37,9 +47,9 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DatabaseShop]:
         yield shop
 
 
-@pytest.fixture
-def copy(shop: DatabaseShop, tmp_path: Path) -> Iterator[str]:
-    """The endpoint of an offsite S3 service with empty buckets, reachable only from the lab's network."""
+@contextmanager
+def replicating(shop: DatabaseShop, tmp_path: Path) -> Iterator[str]:
+    """Give the platform an empty replica, reachable only from the lab's network. Yield its endpoint."""
     install_minio()
     with ExitStack() as running:
         with use_network(shop.layout.netns):
@@ -48,12 +58,20 @@ def copy(shop: DatabaseShop, tmp_path: Path) -> Iterator[str]:
             (tmp_path / "key").write_text(key_of("thems"))
             store = Store(str(tmp_path / "key"), {})
             Buckets(store, f"http://{endpoint}").ensure(dict.fromkeys(BUCKETS, BucketConfig(version_retention_days=9)))
+        replica = {"endpoint": f"http://{endpoint}", "user": "copier", "key_file": str(tmp_path / "copier-key")}
+        change_platform(shop.layout, {"store.replica": replica})
+        yield endpoint
+
+
+@pytest.fixture
+def copy(shop: DatabaseShop, tmp_path: Path) -> Iterator[str]:
+    with replicating(shop, tmp_path) as endpoint:
         yield endpoint
 
 
 def lose_everything(shop: DatabaseShop) -> None:
     """Simulate the loss of the site: remove all VMs, the record's content and the metadata backups."""
-    shop.remove("web", "balancer", "proxy", "db", "store")
+    shop.remove("store", "db", "web", "balancer", "proxy", "monitor")
     (record,) = (vm for vm in shop.vms() if vm.vmid == RECORD)
     shop.client.call("PUT", f"/nodes/{record.node}/qemu/{RECORD}/config", description="")
     for file in filter(Path.is_file, shop.layout.backups.glob("*")):
@@ -103,7 +121,8 @@ def read_release(shop: DatabaseShop) -> str:
 
 def deploy_change(shop: DatabaseShop, value: int) -> None:
     manifest = Path(read_platform(shop.layout.platform).shop.manifest)
-    manifest.write_text(yaml.safe_dump(yaml.safe_load(manifest.read_text()) | {"constants": {"CHANGE": value}}))
+    site = yaml.safe_load(manifest.read_text())
+    manifest.write_text(yaml.safe_dump(site | {"constants": site.get("constants", {}) | {"CHANGE": value}}))
     shop.run("wordpress-update", "--skip-staging", "--yes")
 
 
@@ -144,10 +163,9 @@ def backups(shop: DatabaseShop) -> list[str]:
     return sorted(re.findall(r"\S+-db-\d+-\d{8}T\d{6}Z", listed), key=lambda name: name[-16:])
 
 
-def test_a_lost_site_fails_over_from_its_replica_and_fails_back(shop: DatabaseShop, copy: str, tmp_path: Path) -> None:
+def test_a_lost_site_fails_over_from_its_replica_and_fails_back(shop: DatabaseShop, copy: str) -> None:
     """Media, orders and accounts survive, using only the page's commands."""
-    replica = {"endpoint": f"http://{copy}", "user": "copier", "key_file": str(tmp_path / "copier-key")}
-    change_platform(shop.layout, {"store.replica": replica, "balancing.page_cache_ttl_s": 2})
+    change_platform(shop.layout, {"balancing.page_cache_ttl_s": 2})
     move_backups_to_bucket(shop.layout)
     shop.run("up", "--yes")
     with shopping(shop):
@@ -190,6 +208,79 @@ def test_a_lost_site_fails_over_from_its_replica_and_fails_back(shop: DatabaseSh
     assert orders_of(shop) == orders
     expect_picture(shop, hat)
     expect_picture(shop, coat)
+
+
+@contextmanager
+def trading(shop: NewShop) -> Iterator[dict[int | str, float]]:
+    """Buy and upload during the block. Yield when each order (by ID) and picture (by path) was acknowledged."""
+    done, acknowledged, editor = threading.Event(), dict[int | str, float](), Browser(shop)
+    editor.log_in(shop, "owner", "a-long-one")
+
+    def trade() -> None:
+        while not done.wait(1):
+            if number := place_order(shop.layout.shop_on_host, Browser(shop)):
+                acknowledged[number] = time.time()
+            with suppress(requests.RequestException, LookupError):
+                media = upload(editor, f"hat-{time.time_ns()}.png", picture(60, 40)).json()
+                acknowledged[urlsplit(media["source_url"]).path] = time.time()
+
+    with ThreadPoolExecutor(1) as pool:
+        trader = pool.submit(trade)
+        try:
+            yield acknowledged
+        finally:
+            done.set()
+    trader.result()
+
+
+def move_site_and_secrets(shop: NewShop, site: Path, to: Path) -> None:
+    """As on another control node: the old paths are gone, and so are the cached downloads."""
+    settings = read_platform(shop.layout.platform).shop
+    (to / "secrets").mkdir(parents=True, mode=0o700)
+    for secret in (Path(settings.key_file), get_secrets_folder(settings, site)):
+        shutil.move(secret, to / "secrets")
+    shutil.rmtree(settings.cache_folder)
+    key, manifest = to / "secrets" / Path(settings.key_file).name, site.rename(to / "site") / "site.yaml"
+    change_platform(shop.layout, {"shop.key_file": str(key), "shop.manifest": str(manifest)})
+
+
+@pytest.mark.woocommerce
+def test_an_imported_shop_fails_over_after_a_rollback_with_everything_on(tmp_path: Path) -> None:
+    """The site is lost under orders and uploads, just before a replication pass. It prints what that has cost."""
+    (tmp_path / "old").mkdir()
+    with restore("everything", tmp_path) as full, replicating(full, tmp_path):
+        shop = NewShop(**vars(full))
+        with run_old_woocommerce(tmp_path / "old", shop.layout.netns, "mariadb", has_hpos=True) as old:
+            shop.convert(tmp_path / "site", old.address)
+            shop.run("import", "copy", old.address, "--skip-staging", "--yes")
+            shop.run("import", "cut-over", "--yes")
+        release = read_release(shop)
+        deploy_change(shop, 1)
+        shop.run("wordpress-rollback", "--yes")
+        shop.run("store-replicate")
+        with trading(shop) as acknowledged:
+            eventually(lambda: len(acknowledged) > 3, "the imported shop does not trade", 300)
+            time.sleep(15)  # for the binlog of those
+            safe, began = {one for one, at in [*acknowledged.items()] if at < time.time() - 15}, time.time()
+            shop.run("store-replicate", "--incremental")
+            time.sleep(max(0.0, began + PAUSE_S - time.time()))
+            lost_at = time.time()
+            lose_everything(shop)
+        move_site_and_secrets(shop, tmp_path / "site", tmp_path / "elsewhere")
+
+        assert "The shop is open at this site" in restore_shop(shop, "failover")
+        kept: set[int | str] = {number for (number,) in shop.query(ORDERS)}
+        kept |= {one for one in acknowledged if isinstance(one, str) and Browser(shop).visit("GET", one).ok}
+        lost = [at for one, at in acknowledged.items() if one not in kept]
+        print(f"{len(lost)} of {len(acknowledged)} orders and uploads are lost: {lost_at - min(lost):.0f} s")
+        assert safe <= kept
+        assert read_release(shop) == release
+        script = tmp_path / "token.php"
+        script.write_text("<?php require '/srv/shop/current/wp-load.php'; echo ERP_TOKEN;")
+        assert shop.ssh(shop.tier("web")[0], "sudo", "-u", "shop", "php", given=script) == "secret token"
+        numbers = [one for one in acknowledged if isinstance(one, int)]
+        assert place_order(shop.layout.shop_on_host, Browser(shop)) > max(numbers)
+        assert "release-rolled-back" in shop.run("wordpress-update", "--yes", exit_code=4).said
 
 
 def delete_pictures(shop: DatabaseShop, word: str) -> None:
