@@ -212,6 +212,8 @@ def perform_steps(
             clients.releases.activate(step.target, facts.machines[step.target].address, step.note, known=True)
             return {step.key: StepResult()}
         if step.action is Action.REOPEN:
+            if loss.orders is None and not parameters.is_failover:  # an earlier run has stopped the database
+                _list_loss(loss, clients, reopen.read_lost_orders(clients, backup))
             return {step.key: _reopen(parameters, platform, clients, facts, backup)}
     except ThemsError as error:
         return {one.key: StepResult(error) for one in steps}
@@ -224,11 +226,15 @@ def perform_steps(
 def _save_loss(loss: Loss, platform: Platform, clients: Clients, facts: Facts, backup: Backup) -> None:
     """Just before the nodes stop, read the lost orders again: buyers go on."""
     if (orders := _fetch_loss(platform, clients, facts, backup)) is not None:
-        loss.orders = orders
         reopen.save_state(platform, clients, facts, backup, orders)
-        if clients.report:
-            with suppress(OSError):  # the report fails too, and says so
-                (clients.report / LOSS_FILE).write_text(format_csv(orders))
+        _list_loss(loss, clients, orders)
+
+
+def _list_loss(loss: Loss, clients: Clients, orders: list[Order] | None) -> None:
+    loss.orders = orders
+    if clients.report and orders is not None:
+        with suppress(OSError):  # the report fails too, and says so
+            (clients.report / LOSS_FILE).write_text(format_csv(orders))
 
 
 def _reopen(parameters: Parameters, platform: Platform, clients: Clients, facts: Facts, backup: Backup) -> StepResult:

@@ -6,7 +6,7 @@ The restored node's firewall keeps the shop out until its data has maintenance m
 import json
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import asdict, replace
 from typing import Any
 
 from thems_jobs import resources
@@ -20,7 +20,7 @@ from thems_jobs.core.record import ReleaseState
 from thems_jobs.core.roles.database import carry_over, restore
 from thems_jobs.core.roles.database.facts import Backup, DatabaseFacts, MemberState
 from thems_jobs.core.roles.database.members import get_cluster_config, has_joined, list_database_machines
-from thems_jobs.core.roles.database.orders import Order
+from thems_jobs.core.roles.database.orders import Order, parse_order
 from thems_jobs.core.roles.store import list_endpoints
 from thems_jobs.core.schema.platform import Platform, list_addresses
 from thems_jobs.core.shop import deploy, history
@@ -58,8 +58,20 @@ def save_state(platform: Platform, clients: Clients, facts: Facts, backup: Backu
     set_back = {str(order.number): order.status for order in orders if not order.is_new}
     for member in _list_members(platform, facts) if backups else ():
         with suppress(ThemsError), databases.members.open_shop(member.name, member.address) as shop:
-            _append(backups, shop.read_state(clients.clock.now(), backup.data_at, set_back))
+            state = shop.read_state(clients.clock.now(), backup.data_at, set_back)
+            _append(backups, replace(state, lost=[asdict(order) for order in orders]))
             return
+
+
+def read_lost_orders(clients: Clients, backup: Backup) -> list[Order] | None:
+    """Return the orders that `save_state` has stored for the restore of this backup, until it reopens."""
+    if (backups := get_backups(clients)) is None:
+        return None
+    for entry in backups.journal.list_entries(RESTORES)[-1:]:
+        state = backups.journal.read(entry, carry_over.parse_carry_over)
+        if state.is_exact and state.since == backup.data_at:
+            return [parse_order({**row, "id": row["number"]}) for row in state.lost]
+    return None
 
 
 def _append(backups: Backups | None, state: carry_over.CarryOver) -> None:

@@ -19,7 +19,7 @@ from tests.lab.archiving_shop import find_window_end, pass_a_second
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.old_woocommerce import NewShop, place_order, run_old_woocommerce
 from tests.lab.orders import connect
-from tests.lab.shop import RECORD
+from tests.lab.shop import RECORD, kill_when
 from tests.lab.stages import restore
 from tests.lab.store_shop import move_backups_to_bucket, read_key
 from tests.lab.terminal import Terminal
@@ -148,7 +148,9 @@ def expect_restore_of_the_whole_shop(shop: DatabaseShop, hat: str) -> None:
         pass
     used = list_order_ids(shop)
     delete_pictures(shop, "hat")
-    assert f"Release {release[:12]} was live then, and returns" in restore_shop(shop, "restore", name)
+    killed = shop.start("restore", name, "--yes", on_step=kill_when(lambda run: run.steps[-1][0] == "wipe-db")).wait()
+    assert f"Release {release[:12]} was live then, and returns" in " ".join(killed.said.split())
+    assert f"Lost: {len(used - kept)} order" in restore_shop(shop, "restore", name)
     assert (read_release(shop), list_order_ids(shop)) == (release, kept)
     expect_picture(shop, hat)
     with shopping(shop):

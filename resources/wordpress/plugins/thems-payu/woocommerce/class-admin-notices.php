@@ -101,8 +101,8 @@ final class Admin_Notices {
 			$buttons = self::render_button( $payment, 'pay-back', sprintf( __( 'Pay %s back', 'thems-payu' ), Money::format( $payment->problem_units, $payment->currency ) ) ) . $buttons;
 		}
 		printf(
-			'<div class="notice notice-error"><p><strong><a href="%s">%s</a></strong> %s %s</p><p>%s</p></div>',
-			esc_url( $order instanceof \WC_Order ? $order->get_edit_order_url() : '' ),
+			'<div class="notice notice-error"><p><strong><a%s>%s</a></strong> %s %s</p><p>%s</p></div>',
+			$order instanceof \WC_Order ? ' href="' . esc_url( $order->get_edit_order_url() ) . '"' : '',
 			/* translators: %s: the order's number. */
 			esc_html( ( $payment->is_test() ? '[TEST] ' : '' ) . sprintf( __( 'Order %s:', 'thems-payu' ), $name ) ),
 			esc_html( Problems::describe( $payment ) ),

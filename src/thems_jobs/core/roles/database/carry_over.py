@@ -25,6 +25,7 @@ class CarryOver:
     orders: Mapping[str, str] = field(default_factory=dict)  # status by ID, of the orders that are set back
     in_maintenance: bool = False
     is_exact: bool = False  # the database had data, and took no writes afterwards
+    lost: Sequence[Mapping[str, Any]] = ()  # the fields of each `Order`, so that a resumed run can list them
 
 
 def format_carry_over(state: CarryOver) -> str:
