@@ -6,6 +6,11 @@
     description: >-
       Backs up the database every night while the shop stays online. It yields to other runs and retries later that
       night.
+    parameters:
+      - bool:
+          name: NOW
+          default: false
+          description: Back up even if the latest backup is less than 12 hours old.
     triggers:
       - timed: H 0,1,5 * * *
     properties:

@@ -13,6 +13,11 @@
           default: ""
           trim: true
           description: Tiers, separated by spaces, for example "web balancer". Empty means all.
+      - string:
+          name: EXCLUDE_NODE
+          default: ""
+          trim: true
+          description: A Proxmox node that gets no new VMs, for example before its reboot.
       - dry-run
     properties:
       - build-discarder:

@@ -5,7 +5,7 @@
     display-name: Replicate object storage
     description: >-
       Copies new objects to the offsite replica, and compares all objects once a night. Yellow: replication would delete
-      so many objects from the replica that it needs confirmation. Routine does this every minute.
+      so many objects from the replica that it needs confirmation. Routine does this every 45 s.
     properties:
       - build-discarder:
           days-to-keep: 14

@@ -14,6 +14,10 @@
           name: ACCEPT_VISUAL_CHANGES
           default: false
           description: Deploy a release that was held for a visual regression. Compare its screenshots first.
+      - bool:
+          name: FORCE
+          default: false
+          description: Deploy a release again that was rolled back.
     properties:
       - build-discarder:
           days-to-keep: 180

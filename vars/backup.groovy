@@ -1,4 +1,4 @@
 /** Back up the database unless the latest backup is under 12 hours old. See backup.txt. */
 void call(Map settings = [:]) {
-    themsJob([command: 'backup', minutes: 360, parameters: ['if-older': 12, yes: true]] + settings)
+    themsJob([command: 'backup', minutes: 360, parameters: ['if-older': params.NOW ? 0 : 12, yes: true]] + settings)
 }

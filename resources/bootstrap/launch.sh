@@ -1,6 +1,7 @@
 #!/bin/sh
 # Runs thems-jobs on a Jenkins agent, in the agent's copy of the platform's repository. All jobs share that copy, so
-# they also run while git is down. THEMS_FETCHED names the checkouts that this build has made: platform, package.
+# they also run while git is down or its last commit is invalid.
+# THEMS_FETCHED names the checkouts that this build has made: platform, package.
 # Usage: launch.sh COMMAND [OPTION...]
 set -eu
 home=${XDG_DATA_HOME:-$HOME/.local/share}/thems-jobs/$THEMS_FOLDER
@@ -29,25 +30,51 @@ update() {
     touch "$home/$1.complete"
 }
 
+# start DIRECTORY COMMAND [OPTION...]: replace this shell with thems-jobs, without the lock.
+start() {
+    export THEMS_DIRECTORY="$1"
+    shift
+    if [ -n "${THEMS_REPOSITORY:-}" ]; then
+        cd "$home/package"
+        exec sh resources/bootstrap/agent.sh "$@" # it releases the lock
+    fi
+    cd "$THEMS_DIRECTORY"
+    exec thems-jobs "$@" 8>&-
+}
+
+# validate CHECKOUT [OPTION]: print its errors.
+validate() { (start "$1/${THEMS_PLATFORM_DIRECTORY:-}" validate ${2:+"$2"} >/dev/null) 2>&1; }
+
+# Succeed unless this build has fetched a new commit that is invalid. Then THEMS_REJECTED says why.
+check_commit() {
+    [ -f "$home/platform.complete" ] || return 0
+    old=$(git -C "$home/platform" rev-parse HEAD) new=$(git -C fetched-platform rev-parse HEAD)
+    [ "$new" != "$old" ] || return 0
+    errors=$(validate "$PWD/fetched-platform") && return 0
+    if ! validate "$home/platform" >/dev/null; then # as without a site manifest: only the platform file counts
+        errors=$(validate "$PWD/fetched-platform" --print) && return 0
+    fi
+    THEMS_REJECTED=$(printf 'Commit %.8s is invalid, so the jobs use commit %.8s. %.2000s' "$new" "$old" "${errors%Nothing was changed.*}")
+    echo "thems-jobs agent: $THEMS_REJECTED" >&2
+    return 1
+}
+
+PATH=$PATH:$HOME/.local/bin
+[ -n "${THEMS_REPOSITORY:-}" ] || command -v thems-jobs >/dev/null ||
+    refuse "thems-jobs is not on this agent's PATH: install it, or set jenkins.package_repository."
 mkdir -p "$home"
 exec 8>"$home/lock"
 flock 8
-THEMS_STALE=
-for name in platform ${THEMS_REPOSITORY:+package}; do
+THEMS_STALE='' THEMS_REJECTED=''
+for name in ${THEMS_REPOSITORY:+package} platform; do
     case " ${THEMS_FETCHED:-} " in
-        *" $name "*) update "$name" 8>&- ;;
+        *" $name "*) if [ "$name" = package ] || check_commit; then update "$name" 8>&-; fi ;;
         *) THEMS_STALE=yes ;;
     esac
     [ -f "$home/$name.complete" ] || refuse "The $name repository cannot be fetched (see the log), and this agent has no copy yet."
 done
-export THEMS_STALE THEMS_DIRECTORY="$home/platform/${THEMS_PLATFORM_DIRECTORY:-}"
-[ -d "$THEMS_DIRECTORY" ] || refuse "The platform's repository has no directory $THEMS_PLATFORM_DIRECTORY."
-install -d -m 700 "$THEMS_DIRECTORY/backups" "$THEMS_DIRECTORY/secrets" # git ignores them
-if [ -n "${THEMS_REPOSITORY:-}" ]; then
-    cd "$home/package"
-    exec sh resources/bootstrap/agent.sh "$@" # it releases the lock
-fi
-PATH=$PATH:$HOME/.local/bin
-command -v thems-jobs >/dev/null || refuse "thems-jobs is not on this agent's PATH: install it, or set jenkins.package_repository."
-cd "$THEMS_DIRECTORY"
-exec thems-jobs "$@" 8>&-
+export THEMS_STALE THEMS_REJECTED
+directory=$home/platform/${THEMS_PLATFORM_DIRECTORY:-}
+[ -d "$directory" ] || refuse "The platform's repository has no directory $THEMS_PLATFORM_DIRECTORY."
+install -d -m 700 "$directory/backups" "$directory/secrets" # git ignores them
+start "$directory" "$@"

@@ -20,6 +20,7 @@ from thems_jobs.cli import (
     capacity,
     chores,
     database,
+    diagnose,
     failover,
     import_shop,
     init,
@@ -56,7 +57,7 @@ SECTIONS = {
     "Observe": (
         "status", "dashboard", "logs", "daily-report", "node-check", "zabbix-sync", "alert", "explain REFERENCE",
     ),
-    "Other": ("routine", "lab …", "version"),
+    "Other": ("routine", "diagnose COMMAND", "lab …", "version"),
 }  # fmt: skip
 EXAMPLES = """
 \b
@@ -139,6 +140,7 @@ def lab_placeholder() -> None:
 for module in (init, up, machines, shop, chores, store, database, restore, status, logs, reports, offline, binaries):
     app.add_typer(module.app)
 app.add_typer(capacity.app)
+app.add_typer(diagnose.app)
 app.add_typer(failover.app)
 app.add_typer(machines.template, name="template")
 app.add_typer(chores.database, name="db")

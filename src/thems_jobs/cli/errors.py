@@ -54,6 +54,12 @@ def print_error(error: ThemsError) -> int:
     return USAGE if isinstance(error, UsageError) else REFUSED
 
 
+def describe_rejected_commit() -> list[str]:
+    """Return the warning of launch.sh, if the Jenkins agent has kept an older commit than it has fetched."""
+    text = " ".join(os.environ.get("THEMS_REJECTED", "").split())
+    return [text] if text else []
+
+
 def mask_credential_paths(text: str) -> str:
     """Replace the paths of Jenkins' secret files, which differ in every build, with their credential ids.
 

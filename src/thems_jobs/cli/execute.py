@@ -14,7 +14,13 @@ from typing import TYPE_CHECKING, Any, NoReturn
 import typer
 
 from thems_jobs.cli import run_log
-from thems_jobs.cli.errors import REPORT_S, STOPPED_REPORT_S, create_console, mask_outcome_paths
+from thems_jobs.cli.errors import (
+    REPORT_S,
+    STOPPED_REPORT_S,
+    create_console,
+    describe_rejected_commit,
+    mask_outcome_paths,
+)
 from thems_jobs.cli.notify import notify_outcome, register_recipients
 from thems_jobs.cli.signals import stop_gracefully
 from thems_jobs.errors import UsageError
@@ -261,6 +267,7 @@ def report_outcome(outcome: "Outcome", invocation: "Invocation", plan_shown: boo
     from thems_jobs.output import report, terminal
 
     outcome = replace(mask_outcome_paths(outcome), reason=invocation.reason, approved_by=invocation.approved_by)
+    outcome = replace(outcome, warnings=(*describe_rejected_commit(), *outcome.warnings))
     if folder := invocation.report_dir:
         within_s = STOPPED_REPORT_S if outcome.exit is ExitCode.ABORTED else REPORT_S
         try:

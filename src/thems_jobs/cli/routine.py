@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from thems_jobs.cli import execute, run_log
+from thems_jobs.cli.errors import describe_rejected_commit
 from thems_jobs.cli.notify import notify_outcome
 from thems_jobs.cli.options import add_shared_options
 from thems_jobs.cli.signals import handle_signals
@@ -93,6 +94,9 @@ def _run_routine(
     from thems_jobs.run.routine import run_tasks
 
     _preload()
+    if rejected := describe_rejected_commit():  # now, not in ten minutes
+        _report_own_problems(platform, invocation, rejected)
+        del os.environ["THEMS_REJECTED"]  # or each task would repeat it
     signals, runs, notable = list[int](), list["TaskRun"](), list[tuple[int, str, Path]]()
     with handle_signals(lambda number, _: signals.append(number)):
         locks = get_state_dir() / f"routine-{platform.name}"
@@ -102,7 +106,8 @@ def _run_routine(
             print(f"{folder.name} ended with exit code {run.code}.", file=sys.stderr, flush=True)
             if message := _keep_if_notable(run, folder):
                 notable.append((run.code, f"{run.task.name}: {message}", folder))
-    own = [] if signals else [*describe_lost_runs(runs), *([STALE] if os.environ.get("THEMS_STALE") else [])]
+    stale = [STALE] if os.environ.get("THEMS_STALE") else []
+    own = [] if signals else [*rejected, *describe_lost_runs(runs), *stale]
     lines = [*dict.fromkeys([*(line for _, line, _ in notable), *own])]
     code, _, worst = max(reversed(notable), key=lambda each: rank_exit(each[0]), default=(0, "", reports))
     if worst != reports and worst.is_dir():  # Jenkins shows one report

@@ -21,7 +21,7 @@ VERBS = {"backup": "back up", "certify": "issue a certificate for"}  # other cha
 
 
 def format_approval_prompt(outcome: Outcome) -> str:
-    """Return the prompt: who requested the plan, what it changes, its duration, and whether the gates passed.
+    """Return the prompt: what customers notice, who asks, what changes, how long it takes, and the state of the gates.
 
     Return "" unless the plan awaits approval, follows an approved one, or has changed since it was approved.
     """
@@ -38,10 +38,28 @@ def format_approval_prompt(outcome: Outcome) -> str:
     takes = f"It takes about {format_duration(estimate.seconds)}{assumed}" if estimate.seconds else "It takes a moment"
     sentences = [_changes(plan), *_ready(plan, outcome.measured), *claims, *plan.notes, takes]
     sentences += [_safety(plan, () if outdated else outcome.refusals), *outcome.warnings]
+    question = f"{_describe_downtime(plan, outcome.measured)} {question}"
     text = " ".join([question, *(f"{sentence.rstrip('.')}." for sentence in sentences)])
     if outcome.reason:  # last, and without a quote of its own, so that it cannot pass for a part of the plan
         text += REASON.format(QUOTES.sub("'", outcome.reason))
     return " ".join(humanize.strip_control_chars(text).split())
+
+
+def _describe_downtime(plan: Plan, measured: Mapping[str, float]) -> str:
+    """Return a sentence on what customers will notice, and for how long."""
+    spans = simulate_timeline(plan, measured)
+
+    def list_spans(*actions: Action) -> list[tuple[float, float]]:
+        return [spans[step.key] for step in plan.steps if step.action in actions and step.key in spans]
+
+    if wipes := list_spans(Action.WIPE_DB):
+        opens_at = max(end for _, end in list_spans(Action.REOPEN) or spans.values())
+        return f"The shop will be down for about {format_duration(opens_at - min(wipes)[0])}."
+    if starts := list_spans(Action.BOOTSTRAP, Action.REOPEN):
+        return f"The shop has no database for at least {format_duration(max(end for _, end in starts))} more."
+    if list_spans(Action.PUBLISH):
+        return "Orders will wait while database migrations run, if there are any."
+    return "No downtime is planned."
 
 
 def _is_plan_outdated(outcome: Outcome) -> bool:

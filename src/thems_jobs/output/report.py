@@ -3,6 +3,7 @@
 Jenkins pipelines cannot parse JSON without a plugin, so they read plan.txt, message.txt, digest.txt and question.txt.
 """
 
+import html
 import json
 import os
 import tempfile
@@ -50,6 +51,16 @@ def write_report(outcome: Outcome, folder: Path, outdated: Callable[[], bool] = 
         write_message(
             outcome.message, folder, render_text(outcome), outcome.plan.digest, format_approval_prompt(outcome)
         )
+
+
+def write_output(title: str, lines: Sequence[str], message: str, folder: Path) -> None:
+    """Write a command's terminal output as its report."""
+    text = html.escape(humanize.strip_control_chars("\n".join(lines)))
+    page = (
+        f'<!doctype html><html lang="en"><meta charset="utf-8"><title>{html.escape(title)}</title><pre>{text}</pre>\n'
+    )
+    write_atomically(folder / "report.html", page)
+    write_message(message, folder)
 
 
 def write_message(message: str, folder: Path, plan: str = "", digest: str = "", prompt: str = "") -> None:

@@ -14,7 +14,7 @@ backup()
 }
 
 void backup(Map settings = [:]) {
-    themsJob([command: 'backup', minutes: 360, parameters: ['if-older': 12, yes: true]] + settings)
+    themsJob([command: 'backup', minutes: 360, parameters: ['if-older': params.NOW ? 0 : 12, yes: true]] + settings)
 }
 
 void themsJob(Map job) {
@@ -162,7 +162,8 @@ String libraryResource(String path) {
     return [
         'bootstrap/launch.sh': '''#!/bin/sh
 # Runs thems-jobs on a Jenkins agent, in the agent\'s copy of the platform\'s repository. All jobs share that copy, so
-# they also run while git is down. THEMS_FETCHED names the checkouts that this build has made: platform, package.
+# they also run while git is down or its last commit is invalid.
+# THEMS_FETCHED names the checkouts that this build has made: platform, package.
 # Usage: launch.sh COMMAND [OPTION...]
 set -eu
 home=${XDG_DATA_HOME:-$HOME/.local/share}/thems-jobs/$THEMS_FOLDER
@@ -191,28 +192,54 @@ update() {
     touch &quot;$home/$1.complete&quot;
 }
 
+# start DIRECTORY COMMAND [OPTION...]: replace this shell with thems-jobs, without the lock.
+start() {
+    export THEMS_DIRECTORY=&quot;$1&quot;
+    shift
+    if [ -n &quot;${THEMS_REPOSITORY:-}&quot; ]; then
+        cd &quot;$home/package&quot;
+        exec sh resources/bootstrap/agent.sh &quot;$@&quot; # it releases the lock
+    fi
+    cd &quot;$THEMS_DIRECTORY&quot;
+    exec thems-jobs &quot;$@&quot; 8&gt;&amp;-
+}
+
+# validate CHECKOUT [OPTION]: print its errors.
+validate() { (start &quot;$1/${THEMS_PLATFORM_DIRECTORY:-}&quot; validate ${2:+&quot;$2&quot;} &gt;/dev/null) 2&gt;&amp;1; }
+
+# Succeed unless this build has fetched a new commit that is invalid. Then THEMS_REJECTED says why.
+check_commit() {
+    [ -f &quot;$home/platform.complete&quot; ] || return 0
+    old=$(git -C &quot;$home/platform&quot; rev-parse HEAD) new=$(git -C fetched-platform rev-parse HEAD)
+    [ &quot;$new&quot; != &quot;$old&quot; ] || return 0
+    errors=$(validate &quot;$PWD/fetched-platform&quot;) &amp;&amp; return 0
+    if ! validate &quot;$home/platform&quot; &gt;/dev/null; then # as without a site manifest: only the platform file counts
+        errors=$(validate &quot;$PWD/fetched-platform&quot; --print) &amp;&amp; return 0
+    fi
+    THEMS_REJECTED=$(printf \'Commit %.8s is invalid, so the jobs use commit %.8s. %.2000s\' &quot;$new&quot; &quot;$old&quot; &quot;${errors%Nothing was changed.*}&quot;)
+    echo &quot;thems-jobs agent: $THEMS_REJECTED&quot; &gt;&amp;2
+    return 1
+}
+
+PATH=$PATH:$HOME/.local/bin
+[ -n &quot;${THEMS_REPOSITORY:-}&quot; ] || command -v thems-jobs &gt;/dev/null ||
+    refuse &quot;thems-jobs is not on this agent\'s PATH: install it, or set jenkins.package_repository.&quot;
 mkdir -p &quot;$home&quot;
 exec 8&gt;&quot;$home/lock&quot;
 flock 8
-THEMS_STALE=
-for name in platform ${THEMS_REPOSITORY:+package}; do
+THEMS_STALE=\'\' THEMS_REJECTED=\'\'
+for name in ${THEMS_REPOSITORY:+package} platform; do
     case &quot; ${THEMS_FETCHED:-} &quot; in
-        *&quot; $name &quot;*) update &quot;$name&quot; 8&gt;&amp;- ;;
+        *&quot; $name &quot;*) if [ &quot;$name&quot; = package ] || check_commit; then update &quot;$name&quot; 8&gt;&amp;-; fi ;;
         *) THEMS_STALE=yes ;;
     esac
     [ -f &quot;$home/$name.complete&quot; ] || refuse &quot;The $name repository cannot be fetched (see the log), and this agent has no copy yet.&quot;
 done
-export THEMS_STALE THEMS_DIRECTORY=&quot;$home/platform/${THEMS_PLATFORM_DIRECTORY:-}&quot;
-[ -d &quot;$THEMS_DIRECTORY&quot; ] || refuse &quot;The platform\'s repository has no directory $THEMS_PLATFORM_DIRECTORY.&quot;
-install -d -m 700 &quot;$THEMS_DIRECTORY/backups&quot; &quot;$THEMS_DIRECTORY/secrets&quot; # git ignores them
-if [ -n &quot;${THEMS_REPOSITORY:-}&quot; ]; then
-    cd &quot;$home/package&quot;
-    exec sh resources/bootstrap/agent.sh &quot;$@&quot; # it releases the lock
-fi
-PATH=$PATH:$HOME/.local/bin
-command -v thems-jobs &gt;/dev/null || refuse &quot;thems-jobs is not on this agent\'s PATH: install it, or set jenkins.package_repository.&quot;
-cd &quot;$THEMS_DIRECTORY&quot;
-exec thems-jobs &quot;$@&quot; 8&gt;&amp;-
+export THEMS_STALE THEMS_REJECTED
+directory=$home/platform/${THEMS_PLATFORM_DIRECTORY:-}
+[ -d &quot;$directory&quot; ] || refuse &quot;The platform\'s repository has no directory $THEMS_PLATFORM_DIRECTORY.&quot;
+install -d -m 700 &quot;$directory/backups&quot; &quot;$directory/secrets&quot; # git ignores them
+start &quot;$directory&quot; &quot;$@&quot;
 ''',
         'jenkins/secrets.txt': '''THEMS_PROXMOX_TOKEN_FILE=thems-proxmox-token
 THEMS_SSH_KEY_FILE=thems-ssh-key
@@ -246,6 +273,15 @@ Defined in git: jobs/backup.yaml. Changes made here show up as drift in Sync Jen
     <org.jenkinsci.plugins.workflow.job.properties.DurabilityHintJobProperty>
       <hint>PERFORMANCE_OPTIMIZED</hint>
     </org.jenkinsci.plugins.workflow.job.properties.DurabilityHintJobProperty>
+    <hudson.model.ParametersDefinitionProperty>
+      <parameterDefinitions>
+        <hudson.model.BooleanParameterDefinition>
+          <name>NOW</name>
+          <description>Back up even if the latest backup is less than 12 hours old.</description>
+          <defaultValue>false</defaultValue>
+        </hudson.model.BooleanParameterDefinition>
+      </parameterDefinitions>
+    </hudson.model.ParametersDefinitionProperty>
     <org.jenkinsci.plugins.workflow.job.properties.PipelineTriggersJobProperty>
       <triggers>
         <hudson.triggers.TimerTrigger>

@@ -42,6 +42,12 @@ Defined in git: jobs/provision.yaml. Changes made here show up as drift in Sync 
           <defaultValue/>
           <trim>true</trim>
         </hudson.model.StringParameterDefinition>
+        <hudson.model.StringParameterDefinition>
+          <name>EXCLUDE_NODE</name>
+          <description>A Proxmox node that gets no new VMs, for example before its reboot.</description>
+          <defaultValue/>
+          <trim>true</trim>
+        </hudson.model.StringParameterDefinition>
         <hudson.model.BooleanParameterDefinition>
           <name>DRY_RUN</name>
           <description>Show the plan, its expected duration and the safety checks. Nothing is changed.</description>

@@ -16,7 +16,7 @@ storeReplicate()
     <sandbox>true</sandbox>
   </definition>
   <actions/>
-  <description>Copies new objects to the offsite replica, and compares all objects once a night. Yellow: replication would delete so many objects from the replica that it needs confirmation. Routine does this every minute.
+  <description>Copies new objects to the offsite replica, and compares all objects once a night. Yellow: replication would delete so many objects from the replica that it needs confirmation. Routine does this every 45 s.
 
 Defined in git: jobs/store-replicate.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>

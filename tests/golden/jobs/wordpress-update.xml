@@ -46,6 +46,11 @@ Defined in git: jobs/wordpress-update.yaml. Changes made here show up as drift i
           <description>Deploy a release that was held for a visual regression. Compare its screenshots first.</description>
           <defaultValue>false</defaultValue>
         </hudson.model.BooleanParameterDefinition>
+        <hudson.model.BooleanParameterDefinition>
+          <name>FORCE</name>
+          <description>Deploy a release again that was rolled back.</description>
+          <defaultValue>false</defaultValue>
+        </hudson.model.BooleanParameterDefinition>
       </parameterDefinitions>
     </hudson.model.ParametersDefinitionProperty>
   </properties>

@@ -1,12 +1,17 @@
 """An agent's copy of the platform's repository: launch.sh, with real git and the installed thems-jobs."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from thems_jobs import __version__, resources
+
+PLATFORM = resources.find_resource("platforms", "lab.yaml").read_text()
 
 
 def commit(checkout: Path, files: dict[str, str]) -> None:
@@ -19,13 +24,13 @@ def commit(checkout: Path, files: dict[str, str]) -> None:
         subprocess.run(["git", *words.split()], cwd=checkout, check=True, capture_output=True)
 
 
-def launch(home: Path, job: str, fetched: str, **more: str) -> "subprocess.CompletedProcess[str]":
+def launch(home: Path, job: str, fetched: str, *words: str, **more: str) -> "subprocess.CompletedProcess[str]":
     (home / job).mkdir(exist_ok=True)
     environment = os.environ | {
         "XDG_DATA_HOME": str(home), "THEMS_FOLDER": "shop", "THEMS_FETCHED": fetched, "THEMS_COMMAND": "version",
         "THEMS_REPORT": str(home / job / "report"), "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
     } | more  # fmt: skip
-    line = ["sh", str(resources.find_resource("bootstrap", "launch.sh")), "version"]
+    line = ["sh", str(resources.find_resource("bootstrap", "launch.sh")), *(words or ["version"])]
     return subprocess.run(line, cwd=home / job, env=environment, capture_output=True, text=True, timeout=60)
 
 
@@ -56,14 +61,14 @@ def test_a_running_job_does_not_keep_the_next_one_waiting(tmp_path: Path) -> Non
 
 def test_what_runs_have_written_stays_unless_git_changes_it_too(tmp_path: Path) -> None:
     checkout, copy = tmp_path / "routine" / "fetched-platform", tmp_path / "thems-jobs" / "shop" / "platform"
-    commit(checkout, {"events.yaml": "[]", "site.lock.json": "first"})
+    commit(checkout, {"platform.yaml": PLATFORM, "notes.txt": "[]", "site.lock.json": "first"})
     launch(tmp_path, "routine", "platform -")
     for name in ("site.lock.json", "backups/last-night", ".git/index.lock"):
         (copy / name).write_text("by a run")
-    for pushed, lock in (({"events.yaml": "gala"}, "by a run"), ({"site.lock.json": "pushed"}, "pushed")):
+    for pushed, lock in (({"notes.txt": "gala"}, "by a run"), ({"site.lock.json": "pushed"}, "pushed")):
         commit(checkout, pushed)
         assert launch(tmp_path, "routine", "platform -").returncode == 0
-        found = [(copy / name).read_text() for name in ("events.yaml", "site.lock.json", "backups/last-night")]
+        found = [(copy / name).read_text() for name in ("notes.txt", "site.lock.json", "backups/last-night")]
         assert (copy.with_suffix(".replaced.tar").exists(), (copy / "backups").stat().st_mode & 0o777) == (
             lock == "pushed",
             0o700,
@@ -80,3 +85,46 @@ def test_the_package_has_a_copy_too_and_learns_whether_one_is_stale(tmp_path: Pa
     for fetched, stale in (("platform package", ""), ("platform", "yes"), ("", "yes")):
         ended = launch(tmp_path, "job", fetched, THEMS_REPOSITORY="anywhere", THEMS_PLATFORM_DIRECTORY="live/")
         assert ended.stdout == f"version in {tmp_path}/thems-jobs/shop/platform/live/ stale={stale}\n", ended.stderr
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "error"),
+    [
+        ("platform.yaml", PLATFORM.replace("maximum:", "maximun:", 1), r"platform.yaml.*line \d+.*maximun"),
+        ("platform.yaml", f"{PLATFORM}\n<<<<<<< HEAD\n", r"platform.yaml.*line \d+"),
+        ("events.yaml", "events: [", r"events.yaml.*line \d+"),
+    ],
+    ids=["typo", "merge conflict", "calendar"],
+)
+def test_jobs_keep_the_last_valid_commit_and_say_so(tmp_path: Path, name: str, text: str, error: str) -> None:
+    checkout, copy = tmp_path / "job" / "fetched-platform", tmp_path / "thems-jobs" / "shop" / "platform"
+    commit(
+        checkout, {"platform.yaml": PLATFORM, "site/site.yaml": "title: Shop\ntheme: storefront\nthemes: [storefront]"}
+    )
+    launch(tmp_path, "job", "platform -")
+    commit(checkout, {name: text})
+    for _ in range(2):
+        ended = launch(tmp_path, "job", "platform -", "diagnose", "validate", "--report-dir", str(tmp_path / "report"))
+        assert ended.returncode == 0, ended.stderr
+        report = (tmp_path / "report" / "report.html").read_text()
+        assert re.search(rf"Commit \w{{8}} is invalid, so the jobs use commit \w{{8}}.*{error}", report), report
+    (checkout / name).unlink()
+    commit(checkout, {"platform.yaml": f"{PLATFORM}# fixed\n"})
+    assert "invalid" not in launch(tmp_path, "job", "platform -").stderr
+    assert (copy / "platform.yaml").read_text().endswith("# fixed\n")
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "said"),
+    [
+        (("explain", "no-quorum"), 0, "quorum"),
+        (("explain", "--", "--help"), 2, "--help"),
+        (("ssh", "shop-web-1"), 2, "expected one of status, doctor"),
+        (("status", "pve1"), 2, "status takes no ARGUMENT"),
+    ],
+)
+def test_diagnose_runs_only_its_commands(tmp_path: Path, words: tuple[str, ...], code: int, said: str) -> None:
+    commit(tmp_path / "job" / "fetched-platform", {"platform.yaml": PLATFORM})
+    ended = launch(tmp_path, "job", "platform -", "diagnose", "--report-dir", str(tmp_path / "report"), *words)
+    assert ended.returncode == code, ended.stderr
+    assert said in "".join(path.read_text() for path in (tmp_path / "report").iterdir())

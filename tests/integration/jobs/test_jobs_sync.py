@@ -31,12 +31,7 @@ from thems_jobs.core.jenkins import job_xml
 from thems_jobs.jobs.jenkins_setup import build_fork_setup
 
 pytestmark = pytest.mark.timeout(120)
-JOBS = (
-    "backup", "certificate", "daily-report", "event-calendar", "galera-health", "hourly-update", "jobs-sync",
-    "load-test", "maintenance", "os-rollback", "os-upgrade", "provision", "purge", "redeploy-machine", "restore",
-    "restore-test", "return-to-baseline", "routine", "scale-for-event", "store-replicate", "warm-pool",
-    "wordpress-rollback", "wordpress-update", "zabbix-sync",
-)  # fmt: skip
+JOBS = tuple(sorted(path.stem for path in resources.find_jobs_dir().glob("*.Jenkinsfile")))
 BEFORE = JOBS.index("provision") + 2  # what is created before that job: the folder, the routine, and the others
 Sync = Callable[..., tuple[int, dict[str, Any], str]]
 

@@ -108,6 +108,7 @@ def test_the_command_names_every_problem(tmp_path: Path) -> None:
     environment = os.environ | {
         "THEMS_PLATFORM": "platform.yaml",
         "THEMS_STALE": "yes",
+        "THEMS_REJECTED": "Commit 0a1b2c3d is invalid.",
         "XDG_STATE_HOME": str(tmp_path),
     }
     ended = subprocess.run(line, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=120)
@@ -117,4 +118,5 @@ def test_the_command_names_every_problem(tmp_path: Path) -> None:
     places = [message.index(f"{name}: ") for name in names]
     assert places == sorted(places), "with --once, they run in turn"
     assert "Git cannot be reached" in message
+    assert message.count("Commit 0a1b2c3d is invalid.") == 1
     assert not (tmp_path / "report" / "idle.txt").exists()

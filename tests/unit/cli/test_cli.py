@@ -661,13 +661,13 @@ def test_an_outdated_approval_prompts_for_the_new_plan(
         return code, (tmp_path / "digest.txt").read_text().strip(), (tmp_path / "question.txt").read_text().strip()
 
     code, digest, question = told("--dry-run", "--detailed-exitcode", "--started-by", "Anna")
-    assert (code, question.partition("?")[0]) == (3, "Apply this plan for Anna")
+    assert (code, question.partition("?")[0]) == (3, "No downtime is planned. Apply this plan for Anna")
     balancers = provision.Parameters((platform.balancing.balancer_tier,))
     world.parameters, everything = balancers, world.parameters
     assert execute.run(world.job(), invoked(yes=True), SystemClock(), scheduled=False).exit is ExitCode.OK
     world.parameters = everything
     code, new_digest, question = told("--expect-plan", digest)
-    assert (code, question.partition(".")[0]) == (
+    assert (code, question.split(". ")[1]) == (
         4,
         "The platform has changed, so the approved plan is out of date",
     )

@@ -1,9 +1,11 @@
 """The approval prompt in Jenkins: it must contain all that an approver needs, as nothing else is shown."""
 
+import re
 from dataclasses import replace
 from pathlib import Path
 
 from tests.support import sample_outcomes
+from tests.unit.core.roles.database.test_restore import damaged, plan
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Action, Change, Refusal
 from thems_jobs.output.approval_prompt import format_approval_prompt
@@ -19,6 +21,7 @@ def planned(outcome: Outcome) -> Outcome:
 def test_it_says_what_is_done_for_how_long_and_whether_it_is_safe() -> None:
     text = format_approval_prompt(replace(planned(sample_outcomes.done()), reason="Autumn\ngala"))
     assert text.startswith(
+        "No downtime is planned. "
         "Apply this plan for anna@jenkins? Create shop-web-3, shop-web-4, shop-web-5 and shop-web-6. "
         f"gala: web=6 until 2026-12-01 22:00 UTC. {NOTE}. It takes about 2 min, partly estimated. It is safe: all "
     )
@@ -56,7 +59,7 @@ def test_removals_and_warnings_are_included() -> None:
     changes = (*outcome.plan.changes, Change("remove", "shop-web-1", "pve1", "it was asked for"))
     outcome = replace(outcome, plan=replace(outcome.plan, changes=changes), warnings=("Nothing is copied.",))
     assert format_approval_prompt(outcome).startswith(
-        "Apply this plan for anna@jenkins? Create shop-web-3, remove shop-web-1. "
+        "No downtime is planned. Apply this plan for anna@jenkins? Create shop-web-3, remove shop-web-1. "
     )
     assert format_approval_prompt(outcome).endswith(" Nothing is copied.")
 
@@ -71,7 +74,7 @@ def test_a_changed_plan_is_prompted_for_again() -> None:
     changed = Refusal("plan-changed", "plan", "its digest is another one", "what was approved", "")
     outcome = replace(planned(sample_outcomes.done()), exit=ExitCode.REFUSED, refusals=(changed,))
     assert format_approval_prompt(outcome).startswith(
-        "The platform has changed, so the approved plan is out of date. "
+        "No downtime is planned. The platform has changed, so the approved plan is out of date. "
         "Apply this plan for anna@jenkins? Create shop-web-3"
     )
     assert "It is safe" in format_approval_prompt(outcome)
@@ -85,7 +88,7 @@ def test_only_a_plan_that_awaits_approval_has_a_prompt(tmp_path: Path) -> None:
         (sample_outcomes.drift(), False),
     ):
         write_report(outcome, tmp_path)
-        assert (tmp_path / "question.txt").read_text().startswith("Apply this plan for") == asks
+        assert (tmp_path / "question.txt").read_text().startswith("No downtime is planned. Apply") == asks
 
 
 def test_a_plan_that_takes_no_time_says_so() -> None:
@@ -97,5 +100,12 @@ def test_a_plan_that_takes_no_time_says_so() -> None:
 
 def test_the_second_plan_of_a_command_is_prompted_for() -> None:
     outcome = replace(planned(sample_outcomes.done()), exit=ExitCode.REFUSED, refusals=(), next="thems-jobs restore")
-    assert format_approval_prompt(outcome).startswith("Apply this plan for anna@jenkins?")
+    assert "Apply this plan for anna@jenkins?" in format_approval_prompt(outcome)
     assert format_approval_prompt(replace(outcome, refusals=sample_outcomes.REFUSALS)) == ""
+
+
+def test_a_restore_begins_with_its_downtime() -> None:
+    outcome = replace(planned(sample_outcomes.done()), plan=plan(damaged(90, 90, 90)), measured={"restore-db": 600.0})
+    minutes = re.match(r"The shop will be down for about (\d+) min\. Apply", format_approval_prompt(outcome))
+    assert minutes
+    assert 10 <= int(minutes[1]) < 15

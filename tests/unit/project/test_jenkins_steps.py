@@ -7,16 +7,17 @@ from typing import Any
 import click
 import pytest
 import typer
+import yaml
 
 from thems_jobs import __version__, resources
-from thems_jobs.cli import app
+from thems_jobs.cli import SECTIONS, app, diagnose
 
 CHECKOUT = Path(__file__).parents[3]
 STEPS = sorted(path for path in (CHECKOUT / "vars").glob("*.groovy") if path.stem != "themsJob")
 COMMAND = re.compile(
     r"'((?:scale|provision|os-upgrade|os-rollback|galera-health|jobs-sync|backup|restore-test|restore|wordpress-update|"
     r"wordpress-rollback|certificate|daily-report|zabbix-sync|store-replicate|warm-pool|maintenance|purge|"
-    r"load-test|routine)(?: \w+)?)'"
+    r"load-test|routine|galera-recover|template|accept-host-keys|diagnose)(?: \w+)?)'"
 )
 KEYS = re.compile(r"(?:\[|, |\n)\s*'?([a-z][\w-]*)'?:")
 
@@ -57,6 +58,28 @@ def test_every_step_has_its_job(step: Path) -> None:
     job = re.sub(r"([A-Z])", lambda match: "-" + match[0].lower(), step.stem)
     assert (CHECKOUT / "jobs" / f"{job}.yaml").exists()
     assert f"{step.stem}(" in (CHECKOUT / "jobs" / f"{job}.Jenkinsfile").read_text()
+
+
+# They set a platform up, open a shell or a tunnel, or run at a site that has no Jenkins yet.
+FOR_A_TERMINAL = {"init", "up", "import", "fetch-binaries", "lab", "ssh", "wp", "db", "dashboard", "failover"}
+
+
+def test_every_command_that_an_alert_a_form_or_a_runbook_names_can_be_started_in_jenkins() -> None:
+    sources = ("docs/runbooks/*.md", "jobs/*.yaml", "src/thems_jobs/core/monitoring/*.py")
+    text = " ".join(path.read_text() for pattern in sources for path in CHECKOUT.glob(pattern))
+    known = {entry.split()[0] for entries in SECTIONS.values() for entry in entries}
+    named = set(re.findall(r"thems-jobs\s+([a-z-]+)", text)) & known
+    assert {"status", "galera-recover"} <= named
+    startable = [*diagnose.COMMANDS, *(command for step in STEPS for command in COMMAND.findall(step.read_text()))]
+    assert named - {command.split()[0] for command in startable} - FOR_A_TERMINAL == set()
+
+
+def test_diagnose_offers_its_commands_with_options_that_they_have() -> None:
+    (job,) = yaml.safe_load((CHECKOUT / "jobs" / "diagnose.yaml").read_text())
+    assert job["job"]["parameters"][0]["choice"]["choices"] == [*diagnose.COMMANDS]
+    for name, taken in diagnose.COMMANDS.items():
+        command, _, flag = name.partition(" --")
+        assert {flag, *(one[2:] for one in taken if one != diagnose.ARGUMENT)} - {""} <= options(command)
 
 
 def test_the_library_has_the_version_of_the_package() -> None:

@@ -116,6 +116,23 @@ class StepsTest {
         assertEquals(List.of(), controller.all("input"));
     }
 
+    @ParameterizedTest
+    @CsvSource({"galera-recover,BOOTSTRAP,bootstrap", "template-build,TIERS,tiers", "accept-host-keys,MACHINES,names",
+        "provision,EXCLUDE_NODE,exclude-node"})
+    void aRepairAsksAPersonAndPassesItsFieldOn(String job, String field, String option) throws Exception {
+        controller.params.putAll(Map.of(field, "chosen", "DRY_RUN", false));
+        assertTrue(build(job, Run.ends(3, "Plan."), Run.ends(0, "Done.")).get(option).toString().contains("chosen"));
+        assertEquals(1, controller.all("input").size());
+    }
+
+    @Test
+    void diagnoseAsksNobody() throws Exception {
+        controller.params.putAll(Map.of("COMMAND", "logs --errors", "SINCE", "2 days"));
+        Map<?, ?> given = build("diagnose", Run.ends(0, "Done."));
+        assertEquals(List.of("logs --errors", "2 days"), List.of(given.get("name"), given.get("since")));
+        assertEquals(List.of(), controller.all("input"));
+    }
+
     @Test
     void osRollback() throws Exception {
         controller.params.putAll(Map.of("TIERS", "web", "DRY_RUN", false));
