@@ -99,6 +99,14 @@ class Transient(ThemsError):
         super().__init__("transient", subject, detail, remedy)
 
 
+class VmLocked(Transient):
+    """Proxmox has locked the VM, for example for a backup. The plan waits until the lock is released."""
+
+    def __init__(self, machine: str, lock: str) -> None:
+        super().__init__(machine, f"Proxmox has locked it ({lock}).", "The run waits for the lock to be released.")
+        self.lock = lock
+
+
 @contextmanager
 def parsing_response(system: str, call: str, kind: type[Unreachable | StepFailed] = Unreachable) -> Iterator[None]:
     """Turn a wrong type, a null, a missing key or invalid JSON in this block into an error that names the call.

@@ -22,7 +22,7 @@ from thems_jobs.core.record import Record
 from thems_jobs.core.roles.database.facts import Backup
 from thems_jobs.core.roles.database.galera import SYNCED
 from thems_jobs.core.schema.platform import Platform
-from thems_jobs.errors import Refused, StepFailed, Transient, Unreachable
+from thems_jobs.errors import Refused, StepFailed, Transient, Unreachable, VmLocked
 
 T = TypeVar("T")
 DEAD_LOCK_S = 120.0  # a storage lock outlives a dead worker by this time
@@ -469,6 +469,8 @@ class Cluster:
         vm = self.world.vms[self.world.platform.proxmox.record_vmid]
         text = records.write(record, self.world.platform.name, vm.description)
         if text != vm.description:
+            if vm.lock:
+                raise VmLocked("the record VM", vm.lock)
             self.configure(vm.node, vm.vmid, digest, {"description": text})
 
 

@@ -316,7 +316,7 @@ def _create(platform: Platform, clients: Clients, facts: Facts, step: Step) -> M
         **build_hardware_options(tier),
         "agent": "enabled=1",
         "scsihw": "virtio-scsi-single",
-        "scsi0": f"{storage}:0,import-from={tier.template.image}",
+        "scsi0": f"{storage}:0,import-from={tier.template.image},discard=on",
         "ide2": f"{storage}:cloudinit",
         "boot": "order=scsi0",
         "serial0": "socket",  # cloud images use it as their console, and some do not boot without it

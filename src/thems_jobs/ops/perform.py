@@ -14,6 +14,7 @@ from thems_jobs.core.machines.identity import (
     build_tags,
     choose_vmids,
     find_tier,
+    merge_tags,
     ownership_problem,
     read_stamp,
     write_stamp,
@@ -24,7 +25,7 @@ from thems_jobs.core.record import Intent, Record
 from thems_jobs.core.roles import registry
 from thems_jobs.core.rules import FULL_WEIGHT
 from thems_jobs.core.schema.platform import Platform, build_address_options, build_hardware_options
-from thems_jobs.errors import IdentityMismatch, LeaseLost, StepFailed, ThemsError, Transient, Unreachable
+from thems_jobs.errors import IdentityMismatch, LeaseLost, StepFailed, ThemsError, Transient, Unreachable, VmLocked
 from thems_jobs.ops import failover, packages
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.converge import converge
@@ -52,14 +53,6 @@ def perform(platform: Platform, clients: Clients, steps: Sequence[Step], facts: 
         }
     except ThemsError as error:
         return {step.key: _failed(error) for step in steps}
-
-
-class VmLocked(Transient):
-    """Proxmox has locked the VM, for example for a backup. The plan waits until the lock is released."""
-
-    def __init__(self, machine: str, lock: str) -> None:
-        super().__init__(machine, f"Proxmox has locked it ({lock}).", "The run waits for the lock to be released.")
-        self.lock = lock
 
 
 def _failed(error: ThemsError) -> StepResult:
@@ -310,11 +303,11 @@ def _enter_phase(
         since=old.since if old.phase is phase else facts.at,
         data=machine.run.data if phase is Phase.READY else "" if phase is Phase.SERVING else old.data,
     )  # fmt: skip
-    protected = phase is Phase.SERVING
-    if (stamp, set(build_tags(stamp)), protected) != (old, set(config.tags), config.protection):
+    protected, tags = phase is Phase.SERVING, merge_tags(platform, stamp, config.tags)
+    if (stamp, set(tags), protected) != (old, set(config.tags), config.protection):
         options: dict[str, str | int] = {
             "description": write_stamp(stamp, config.description),
-            "tags": ";".join(build_tags(stamp)), "protection": int(protected),
+            "tags": ";".join(tags), "protection": int(protected),
         }  # fmt: skip
         if phase in SWITCHED_OFF or old.phase in SWITCHED_OFF:
             options["onboot"] = int(phase not in SWITCHED_OFF)

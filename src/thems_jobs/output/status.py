@@ -15,6 +15,7 @@ from thems_jobs.core.config_digest import has_old_secrets
 from thems_jobs.core.edges.edges import EdgeFacts, describe_edge_state
 from thems_jobs.core.facts import BackendList, Facts, Machine, Unknown
 from thems_jobs.core.machines.capacity import compute_targets, count_serving, describe_problem
+from thems_jobs.core.machines.drift import find_drift
 from thems_jobs.core.machines.expiry import expiry_warnings
 from thems_jobs.core.machines.identity import describe_orphaned_vm, describe_unreachable_vm, format_destroy_command
 from thems_jobs.core.machines.idle import compute_retention_end
@@ -282,7 +283,8 @@ def _vm_table(platform: Platform, facts: Facts) -> RenderableType:
 
 def _describe_missing_redundancy(platform: Platform, facts: Facts) -> list[str]:
     usages = compute_tier_usages(platform, facts).items()
-    return [f"tier {tier}: {usage.missing_redundancy}" for tier, usage in usages if usage.missing_redundancy]
+    tiers = [f"tier {tier}: {usage.missing_redundancy}" for tier, usage in usages if usage.missing_redundancy]
+    return [*tiers, *find_drift(platform, facts, compute_tier_usages(platform, facts)).values()]
 
 
 def _backlog_lines(waiting: Backlog, platform: Platform) -> list[str]:
@@ -389,7 +391,7 @@ def _retained_lines(platform: Platform, facts: Facts) -> list[Text]:
         lines += [
             make_text(f"{machine.name} is retained for rollback but running: stop it, or it is never removed", "yellow")
             for machine in kept
-            if machine.running
+            if machine.running and not machine.is_locked_by_proxmox
         ]
     return lines
 
@@ -399,10 +401,12 @@ def _warm_pool_lines(platform: Platform, facts: Facts) -> list[Text]:
     lines = []
     for name, tier in platform.tiers.items():
         ready = facts.list_standby(name)
-        good = [machine for machine in ready if is_usable(platform, facts, machine)]
+        locked = [machine for machine in ready if machine.is_locked_by_proxmox]  # vzdump starts a stopped VM, paused
+        good = [machine for machine in ready if machine in locked or is_usable(platform, facts, machine)]
         if tier.warm_pool:
             more = "" if len(good) >= tier.warm_pool else "; to refill it: thems-jobs warm-pool"
             lines.append(make_text(f"{name}: {len(good)} of {tier.warm_pool} standby VMs in the warm pool{more}"))
+        lines += [make_text(f"standby {machine.name} is locked by Proxmox ({machine.locked})") for machine in locked]
         for machine in good:
             if (left_s := compute_max_standby_s(platform, facts, machine)) < math.inf:
                 window = f"can rejoin by IST for {format_duration(left_s)} more" if left_s else "would need an SST"
@@ -410,7 +414,7 @@ def _warm_pool_lines(platform: Platform, facts: Facts) -> list[Text]:
         lines += [
             make_text(f"{machine.name} is in the warm pool but running: stop it", "yellow")
             for machine in ready
-            if machine.running
+            if machine.running and not machine.is_locked_by_proxmox
         ]
     return lines
 
@@ -465,6 +469,9 @@ def _summary(platform: Platform, facts: Facts, plan: Plan, shop: Health | None, 
         number = humanize.format_count(len(plan.steps), "step")
         advice = "a run is in progress." if facts.active_lease else "thems-jobs provision --dry-run"
         return make_text(f"{text}; {number} from its declared state: {advice}", "bold yellow")
+    if drift := find_drift(platform, facts, compute_tier_usages(platform, facts)):
+        number = humanize.format_count(len(drift), "difference")
+        return make_text(f"{text}; {number} from the declared placement and settings: see above.", "bold yellow")
     if gaps:
         number = humanize.format_count(gaps, "readiness gap")
         return make_text(f"{text}; everything is as declared, with {number}.", "bold yellow")

@@ -11,7 +11,7 @@ from thems_jobs.core.plan import Action, Plan, Step, Wait
 from thems_jobs.core.planners.undrain import plan_undrain
 from thems_jobs.core.record import Approval, Lease
 from thems_jobs.core.runs import queue
-from thems_jobs.errors import Transient, Unreachable
+from thems_jobs.errors import Transient, Unreachable, VmLocked
 from thems_jobs.run.finish import CANCELLED_TO_YIELD, RunResult, mark_aborted
 from thems_jobs.run.run_state import Run
 
@@ -37,7 +37,7 @@ def wait_for_lease(state: Run, approved: Approval) -> Lease | None:
     end = state.clock.now() + (0.0 if skips else platform.timeouts.lock_wait_s)
     while True:
         try:
-            other = state.call_interruptibly(lambda: state.lease.acquire(approved, skips))
+            other = _acquire_when_unlocked(state, approved, skips)
         except (Transient, Unreachable) as error:
             if other is None:
                 raise
@@ -55,6 +55,21 @@ def wait_for_lease(state: Run, approved: Approval) -> Lease | None:
         state.end_waits(Plan((step,)))
         state.start_waits([step])
         state.clock.wait([], min(POLL_S, end - state.clock.now()))
+
+
+def _acquire_when_unlocked(state: Run, approved: Approval, gives_way: bool) -> Lease | None:
+    """Call `HeldLease.acquire`. Wait while Proxmox works on the record VM, as in a backup of the whole pool."""
+    end = state.clock.now() + state.job.platform.timeouts.proxmox_backup_s
+    while True:
+        try:
+            return state.call_interruptibly(lambda: state.lease.acquire(approved, gives_way))
+        except VmLocked as error:
+            if state.clock.now() >= end:
+                raise
+            log.warning("Waiting for %s: %s", error.subject, error.detail)
+        state.clock.wait([], POLL_S)
+        if state.clock.is_stopping():
+            raise Stopped
 
 
 def wait_watching_queue(state: Run, timeout_s: float) -> bool:

@@ -126,7 +126,8 @@ def test_a_template_is_created_and_tagged_with_privileges_on_the_pool_only(yard:
     assert steps(outcome)[-2:] == ["start ok", "await-boot failed"], outcome
     vmid = yard.platform.tiers["web"].template.vmid
     rows = {row["vmid"]: row["node"] for row in yard.lab.root.cluster.resources.get(type="vm")}
-    assert yard.lab.root.nodes(rows[vmid]).qemu(vmid).config.get()["tags"] == "thems-template"
+    config = yard.lab.root.nodes(rows[vmid]).qemu(vmid).config.get()
+    assert (config["tags"], "discard=on" in config["scsi0"]) == ("thems-template", True)
 
 
 def test_it_is_built_on_the_node_that_has_the_image(

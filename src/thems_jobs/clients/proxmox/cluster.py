@@ -18,7 +18,7 @@ from thems_jobs.core.facts import Storage, TemplateImage
 from thems_jobs.core.machines.disk_usage import DiskSample
 from thems_jobs.core.record import Record
 from thems_jobs.core.schema.platform import ProxmoxConfig
-from thems_jobs.errors import Refused, StepFailed, Transient, Unreachable, expect, parsing_response
+from thems_jobs.errors import Refused, StepFailed, Transient, Unreachable, VmLocked, expect, parsing_response
 
 SYSTEM = "Proxmox API"
 
@@ -290,7 +290,7 @@ class Proxmox:
         """Apply `change` to the record by compare-and-swap, and return the new record.
 
         After a concurrent write, `change` is called again with the latest record. Nothing is written if it raises
-        or changes nothing. Raise Transient after RECORD_ATTEMPTS conflicts.
+        or changes nothing. Raise Transient after RECORD_ATTEMPTS conflicts: VmLocked, if Proxmox has locked the VM.
         """
         rounds = Retrying(
             retry=retry_if_exception_type(Transient),
@@ -312,6 +312,8 @@ class Proxmox:
                 "record-full", f"record VM {self._settings.record_vmid}", f"{error}.", "See: thems-jobs status."
             ) from error
         if text != records.write(old, self._platform, config.description):
+            if config.lock:
+                raise VmLocked(f"record VM {self._settings.record_vmid}", config.lock)
             self.configure(self._record_node, self._settings.record_vmid, config.digest, {"description": text})
         return new
 

@@ -148,6 +148,11 @@ def build_tags(stamp: Stamp) -> tuple[str, ...]:
     return tuple(sorted(("thems", f"tier-{stamp.tier}", f"phase-{stamp.phase}")))
 
 
+def merge_tags(platform: Platform, stamp: Stamp, present: Collection[str]) -> tuple[str, ...]:
+    """Return a VM's tags for a new stamp. Those that an administrator has added stay."""
+    return tuple(sorted({*present} - {*list_all_tags(platform)} | {*build_tags(stamp)}))
+
+
 def list_all_tags(platform: Platform) -> tuple[str, ...]:
     """Return all tags that the platform's VMs can have."""
     stamps = (Stamp("", "", 0, tier, phase) for tier in platform.tiers for phase in Phase)

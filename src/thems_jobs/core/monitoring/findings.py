@@ -9,6 +9,7 @@ from thems_jobs.core.edges.edges import EdgeFacts, describe_edge_state
 from thems_jobs.core.facts import EXPIRY_UNKNOWN, Facts, Phase, Unknown
 from thems_jobs.core.machines.capacity import compute_targets, count_serving, describe_problem
 from thems_jobs.core.machines.disk_usage import NEARLY_FULL
+from thems_jobs.core.machines.drift import find_drift
 from thems_jobs.core.machines.expiry import TOKEN, describe_mtls_expiry, find_expiries
 from thems_jobs.core.machines.failover import FailoverFacts
 from thems_jobs.core.machines.lifecycle import is_quarantined
@@ -94,7 +95,7 @@ def list_findings(platform: Platform, facts: Facts, extra: ExtraStatus) -> list[
         *_check_database(platform, facts, down), *_check_store(facts, down), *_check_certificate(platform, facts),
         *_check_backup(platform, facts), *_check_binlog(platform, facts, down),
         *_check_replica(extra.synced_at, facts.at, platform.time_zone),
-        *_check_early_warnings(platform, facts, extra.early_warnings),
+        *_check_early_warnings(platform, facts, extra.early_warnings), *_check_drift(platform, facts),
         *_convert("holes", extra.vulnerabilities, "Update it: thems-jobs wordpress-update", "The shop can be attacked"),
         *_convert("logs", logs, "Check the log server: thems-jobs status"),
         *_convert("jobs", extra.jobs, "Read the job's last build in Jenkins"),
@@ -312,6 +313,18 @@ def _check_replica(synced_at: float | Unknown | None, now: float, zone: str) -> 
     elif synced_at is not None and now - synced_at > MAX_LAG_S:
         fact = f"orders and uploads since {format_time(synced_at, zone)} may be missing from the offsite replica"
         yield Problem("replica", "lag", fact, "Run thems-jobs store-replicate: it says what is wrong")
+
+
+def _check_drift(platform: Platform, facts: Facts) -> Iterator[Finding]:
+    """Report drift, unless a run is changing VMs. `_check_database` reports the database's placement."""
+    settings = get_cluster_config(platform)
+    if list_in_work(facts) or facts.unreachable_vms:
+        yield Unchecked("drift")
+        return
+    for subject, text in find_drift(platform, facts, registry.compute_tier_usages(platform, facts)).items():
+        fact, _, action = text.rpartition(". ")
+        if not settings or subject != f"tier {settings.tier} placement":
+            yield Problem("drift", subject, fact, action)
 
 
 def _check_early_warnings(platform: Platform, facts: Facts, warnings: Warnings) -> Iterator[Finding]:

@@ -49,6 +49,7 @@ PROBLEMS: Mapping[str, Kind] = {
     "payments": Kind("Payments stuck", Severity.AVERAGE, "shop-backlog"),
     "actions": Kind("Action Scheduler overdue", Severity.AVERAGE, "shop-backlog"),
     "nodes": Kind("Proxmox node unhealthy", Severity.AVERAGE, "node-offline"),
+    "drift": Kind("VM placement or settings have drifted", Severity.AVERAGE, "vm-drift"),
     "jobs": Kind("Scheduled job failed or missed", Severity.AVERAGE, "scheduled-job"),
     "logs": Kind("Log shipping stalled", Severity.WARNING, "logs-stalled"),
     "soon": Kind("Early warning", Severity.WARNING, "early-warning"),

@@ -134,6 +134,8 @@ def _plan_refill(platform: Platform, facts: Facts, events: Sequence[Event], at: 
             later.append(f"{name} is refilled when all its VMs are reachable")
         elif there < wanted[name]:
             later.append(f"{name} has too few serving VMs: thems-jobs provision {name}")
+        elif locked := [machine.name for machine in facts.list_standby(name) if machine.is_locked_by_proxmox]:
+            later.append(f"{name} is refilled when Proxmox has unlocked {', '.join(locked)}")
         elif counts[name] or facts.list_standby(name):
             now[name] = counts[name]
     renewed, agreed = dict[str, str](), approval.get_approved_machines(facts)

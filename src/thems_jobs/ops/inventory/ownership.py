@@ -5,6 +5,7 @@ from dataclasses import replace
 
 from thems_jobs.clients.proxmox import Resources, VmConfig, VmRow
 from thems_jobs.core.facts import IDLE, SWITCHED_OFF, Machine, Node, Phase, Stamp, Unknown, UnmanagedVm
+from thems_jobs.core.machines.drift import list_switched_off
 from thems_jobs.core.machines.identity import (
     NO_STAMP,
     build_tags,
@@ -202,6 +203,7 @@ def _build_machine(platform: Platform, row: VmRow, config: VmConfig) -> Machine:
         configured=configured,
         memory_mib=config.memory_mib if configured else 0,
         cores=config.cores if configured else 0,
+        switched_off=list_switched_off(config.options) if stamp.phase is Phase.SERVING else (),
         locked=config.lock,
         running=row.status == "running",
         host_key=stamp.host_key,

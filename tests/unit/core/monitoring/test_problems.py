@@ -1,8 +1,10 @@
 """The problems sent to Zabbix: one per subject, in plain words, and resolved only by data."""
 
 from dataclasses import replace
+from typing import Any
 
 import pytest
+from rich.console import Console
 
 from tests.support import sample_clusters
 from tests.support import sample_database_tier as databases
@@ -12,6 +14,7 @@ from thems_jobs.core.certificate import Certificate
 from thems_jobs.core.config_digest import mark_roles_outdated
 from thems_jobs.core.edges.edges import Edge, EdgeFacts
 from thems_jobs.core.facts import EXPIRY_UNKNOWN, Facts, Machine, TemplateImage, Unknown, UnmanagedVm
+from thems_jobs.core.machines.drift import list_switched_off
 from thems_jobs.core.monitoring.findings import ExtraStatus, list_findings
 from thems_jobs.core.monitoring.problems import (
     PROBLEMS,
@@ -25,7 +28,7 @@ from thems_jobs.core.monitoring.problems import (
     plan_values,
 )
 from thems_jobs.core.monitoring.templates import build_export
-from thems_jobs.core.plan import Action
+from thems_jobs.core.plan import Action, Plan
 from thems_jobs.core.planners.fleet import plan_tiers
 from thems_jobs.core.planners.health import check_platform_health
 from thems_jobs.core.roles.balancer import BalancerFacts
@@ -34,6 +37,7 @@ from thems_jobs.core.roles.store import StoreFacts
 from thems_jobs.core.schema.platform import AcmeConfig, Https, Platform
 from thems_jobs.core.shop.backlog import Backlog, QueuedEmails, StuckPayments
 from thems_jobs.jobs.zabbix_sync import parse_shop_activity
+from thems_jobs.output.status import render_status
 
 PLATFORM, NOTHING, DAY_S = make_platform(), ExtraStatus(), 86400
 SOUND = sound_facts(PLATFORM)
@@ -81,7 +85,7 @@ def test_exactly_one_vm_must_hold_the_vip(holders: tuple[str, ...], name: str) -
 
 
 def test_each_vm_has_one_problem_that_says_whether_customers_notice() -> None:
-    facts = having(SOUND, serving(PLATFORM, "web", 2, health="503 <html><h1>Unavailable</h1></html>"))
+    facts = having(SOUND, serving(PLATFORM, "web", 2, "pve2", health="503 <html><h1>Unavailable</h1></html>"))
     (problem,) = wrong(facts).values()
     assert problem.name == "Customers notice nothing yet: shop-web-2 fails its health check (503 Unavailable)"
     assert problem.action == "Run thems-jobs provision web"
@@ -262,3 +266,34 @@ def test_only_a_long_maintenance_is_a_problem() -> None:
     assert list(wrong(SOUND, ExtraStatus(maintenance_since=SOUND.at - 7200))) == ["maintenance: shop"]
     assert not is_resolved("maintenance: shop", SOUND, ExtraStatus(maintenance_since=None))
     assert is_resolved("maintenance: shop", SOUND)
+
+
+@pytest.mark.parametrize(
+    ("changes", "subject", "words"),
+    [
+        ({"node": "pve1"}, "tier lb placement", "if pve1 fails, the tier lb is down"),
+        ({"switched_off": ("onboot",)}, "shop-lb-2 onboot", "stays down after a reboot"),
+        ({"memory_mib": 16, "cores": 1}, "shop-lb-2 size", "has only 16 of"),
+    ],
+)
+def test_drift_is_reported_until_it_is_repaired(changes: dict[str, Any], subject: str, words: str) -> None:
+    facts = with_machine(SOUND, "shop-lb-2", **changes)
+    assert [*wrong(facts)] == [f"drift: {subject}"]
+    assert words in wrong(facts)[f"drift: {subject}"].fact
+    assert is_resolved(f"drift: {subject}", SOUND)
+    console = Console(width=300, record=True)
+    console.print(render_status(PLATFORM, facts, Plan(), {}))
+    said = console.export_text()
+    assert (words in said, "as declared" in said) == (True, False)
+
+
+def test_a_single_node_is_no_drift() -> None:
+    platform = replace(PLATFORM, proxmox=replace(PLATFORM.proxmox, nodes=("pve1",)))
+    assert wrong(sound_facts(platform), platform=platform) == {}
+
+
+@pytest.mark.parametrize(
+    ("agent", "is_on"), [("1", True), ("fstrim_cloned_disks=1,enabled=1", True), ("0,type=isa", False)]
+)
+def test_the_guest_agent_is_read_in_both_notations(agent: str, is_on: bool) -> None:
+    assert list_switched_off({"onboot": "1", "protection": "1", "agent": agent}) == (() if is_on else ("agent",))

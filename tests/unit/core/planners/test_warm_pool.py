@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from rich.console import Console
 
 from tests.support.sample_platforms import AT, ROLE, make_platform, serving, sound_facts
 from thems_jobs.core.facts import Facts, Phase
@@ -16,6 +17,7 @@ from thems_jobs.core.planners.warm_pool import plan_warm_pool, plan_with_warm_po
 from thems_jobs.core.record import Approval, Claim, Record
 from thems_jobs.core.runs import approval
 from thems_jobs.jobs import scale
+from thems_jobs.output.status import render_status
 
 PLAIN = make_platform(maximum=10)
 PLATFORM = replace(PLAIN, tiers={**PLAIN.tiers, "web": replace(PLAIN.tiers["web"], warm_pool=3)})
@@ -178,3 +180,19 @@ def test_a_refill_counts_on_the_disk_space_only_of_vms_that_go_first(spare_vmids
     storages = tuple(replace(storage, free_mib=1024) for storage in facts.storages)
     facts = replace(facts, storages=storages, taken_vmids=facts.taken_vmids | set(range(1100, 1200 - spare_vmids)))
     assert [refusal.reference for refusal in plan_warm_pool(PLATFORM, facts).refusals] == refused
+
+
+@pytest.mark.parametrize("running", [True, False])
+def test_standby_vms_that_proxmox_backs_up_are_left_alone(running: bool) -> None:
+    """Vzdump starts a stopped VM, paused."""
+    facts = with_ready(3, locked="backup", running=running)
+    assert not plan_warm_pool(PLATFORM, facts).steps
+    assert actions(plan_with_warm_pool(PLATFORM, facts, {"web": 3})) & {Action.CLONE, Action.WAKE} == {Action.CLONE}
+    console = Console(width=200, record=True)
+    console.print(render_status(PLATFORM, facts, Plan(), {}))
+    said = console.export_text()
+    assert ("3 of 3 standby VMs" in said, "locked by Proxmox (backup)" in said, "stop it" in said) == (
+        True,
+        True,
+        False,
+    )
