@@ -19,8 +19,10 @@ ob_end_clean();
 wp_cache_delete('thems_payu_restore', 'options');
 $left = json_decode((string) get_option('thems_payu_restore'), true);  // an older plugin leaves it for its next version
 $unchecked = has_action('thems_payu_reconcile') ? $wpdb->get_var("SELECT COUNT(*) FROM {$wpdb->prefix}thems_payu_payments WHERE asked_at = 1") : 0;
+$unchecked += count($left['payments'] ?? []);
+update_option('thems_restored', json_encode(['is_noted' => true, 'is_unreconciled' => $unchecked > 0] + $restored), false);
 echo json_encode([
     'set_back' => count($restored['orders']),
     'flagged' => json_decode((string) get_option('thems_payu_hanging'), true)['orders'] ?? 0,
-    'unchecked' => $unchecked + count($left['payments'] ?? []),
+    'unchecked' => $unchecked,
 ]);

@@ -73,8 +73,11 @@ def test_a_restore_says_if_payu_could_not_be_asked(shop: Shop, payu: PayU, resto
     restores.restore(backup)
     payu.is_down = True
     assert restores.reconcile()["unchecked"] >= 1
+    staff, notice = shop.administrator(), "not reconciled with PayU yet"
+    assert notice in staff.get(f"{shop.url}/wp-admin/", timeout=120).text
     payu.is_down = False
     shop.reconcile()
+    assert notice not in staff.get(f"{shop.url}/wp-admin/", timeout=120).text
     assert problems(shop, payu.orders[mine]) == ["gone"]
 
 

@@ -37,7 +37,7 @@ def read_current(platform: Platform, journal: Journal, delivered: ReleaseState) 
     locks = (lock, last.lock if last else lock)
     own = next((one for one in locks if one.release and one.release in (delivered.release, delivered.undone)), Lock())
     is_stale = last and last.lock.release == own.release and own.left_out.keys() < last.lock.left_out.keys()
-    return Deployment(delivered.release, delivered.undone, last.lock if last and is_stale else own)
+    return Deployment(delivered.release, delivered.undone, last.lock if last and is_stale else own, delivered.before)
 
 
 def record_deployment(
@@ -49,7 +49,7 @@ def record_deployment(
         return ()
 
     def write() -> None:
-        current = Deployment(delivered.release, delivered.undone, lock) if lock else None
+        current = Deployment(delivered.release, delivered.undone, lock, delivered.before) if lock else None
         current = current or read_current(platform, backups.journal, delivered)
         if current != find_deployment(backups.journal, float("inf")):
             text = history.format_deployment(current)

@@ -98,7 +98,7 @@ def return_release(platform: Platform, clients: Clients, facts: Facts, is_drill:
     assert backups and found and platform.shop  # noqa: S101, PT018 - the plan has this step only then
     if facts.known_record.delivered.release and not is_drill:
         found = history.keep_blocked(found, read_current(platform, backups.journal, facts.known_record.delivered))
-    delivered, files = ReleaseState(found.release, undone=found.undone), SiteFiles(platform.shop)
+    delivered, files = ReleaseState(found.release, found.before, found.undone), SiteFiles(platform.shop)
     if not is_drill:
         try:
             with files.lock_folder():

@@ -17,6 +17,7 @@ class Deployment:
     release: str
     undone: str = ""
     lock: Lock = field(default_factory=Lock)
+    before: str = ""  # what a rollback returns to
 
     @property
     def blocked(self) -> dict[str, str]:
@@ -36,14 +37,16 @@ class RecoveryFacts:
 def format_deployment(deployment: Deployment) -> str:
     """Return a deployment as JSON."""
     lock = json.loads(lockfile.write(deployment.lock))
-    return json.dumps({"release": deployment.release, "undone": deployment.undone, "lock": lock}, indent=1)
+    releases = {"release": deployment.release, "undone": deployment.undone, "before": deployment.before}
+    return json.dumps({**releases, "lock": lock}, indent=1)
 
 
 def parse_deployment(text: str) -> Deployment:
     """Parse the result of `format_deployment`. Raise ValueError if it is something else."""
     try:
         data = json.loads(text)
-        return Deployment(str(data["release"]), str(data["undone"]), lockfile.read(json.dumps(data["lock"])))
+        lock = lockfile.read(json.dumps(data["lock"]))
+        return Deployment(str(data["release"]), str(data["undone"]), lock, str(data.get("before", "")))
     except (KeyError, TypeError) as error:
         raise ValueError(f"it is no deployment: {error!r}") from error
 

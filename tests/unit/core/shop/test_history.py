@@ -19,6 +19,7 @@ def test_a_release_is_kept_while_a_backup_or_the_binlog_archive_needs_it() -> No
 
 def test_a_rollback_survives_in_the_history() -> None:
     assert history.parse_deployment(history.format_deployment(ROLLED_BACK)) == ROLLED_BACK
+    assert history.parse_deployment(history.format_deployment(Deployment("b", before="a"))).before == "a"
     assert [*ROLLED_BACK.blocked] == ["plugins/hats 10.11"]
 
 

@@ -55,6 +55,19 @@ function release(string $hook, bool $runs): void
     }
 }
 
+/** Return how many payments PayU has not been asked about since the restore. At 0, stop counting. */
+function count_unreconciled(array $restore): int
+{
+    global $wpdb;
+    if (empty($restore['is_unreconciled']) || !has_action('thems_payu_reconcile')) {
+        return 0;
+    }
+    $count = count(json_decode((string) get_option('thems_payu_restore'), true)['payments'] ?? [])
+        + $wpdb->get_var("SELECT COUNT(*) FROM {$wpdb->prefix}thems_payu_payments WHERE asked_at = 1");
+    $count || update_option(OPTION, json_encode(['is_unreconciled' => false] + $restore), false);
+    return $count;
+}
+
 function render_button(string $label, string $choice, string $hook = ''): string
 {
     $url = wp_nonce_url(admin_url('admin-post.php?' . http_build_query(['action' => OPTION] + compact('choice', 'hook'))), OPTION);
@@ -73,6 +86,10 @@ add_action('admin_notices', static function (): void {
         return;
     }
     $start = '<div class="notice notice-warning"><p><strong>The shop was restored to ' . wp_date('Y-m-d H:i:s', $restore['point']) . '.</strong> ';
+    if ($count = count_unreconciled($restore)) {
+        echo $start, "Payments that are not reconciled with PayU yet: $count. Their orders may have been paid or refunded since. ",
+            'Ship no PayU order until this notice is gone.</p></div>';
+    }
     if ($restore['orders'] && function_exists('wc_get_order')) {
         $listed = array_slice($restore['orders'], 0, MAX_LISTED, true);
         $more = count($restore['orders']) > MAX_LISTED ? ', and all others marked [SET BACK]' : '';
