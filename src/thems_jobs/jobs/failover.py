@@ -9,7 +9,6 @@ from thems_jobs.core.planners.failover import RecoveryPoint, check_site
 from thems_jobs.core.record import FailoverState, Record, ReleaseState
 from thems_jobs.core.roles.database import archive
 from thems_jobs.core.roles.database.members import get_cluster_config
-from thems_jobs.core.roles.database.restore import UNREADABLE_REMEDY
 from thems_jobs.core.roles.database.retention import RetentionPolicy
 from thems_jobs.core.roles.store import get_binlog_prefix, get_replica
 from thems_jobs.core.schema.platform import Platform
@@ -47,7 +46,8 @@ def find_recovery_point(platform: Platform) -> RecoveryPoint:
         raise Refused("failover-replica-unusable", "the replica", detail, remedy)
     start, backup = positions[-1]
     if not bucket.can_decrypt(backup.name):
-        raise Refused("backup-unreadable", backup.name, "it cannot be decrypted.", UNREADABLE_REMEDY)
+        remedy = "Put the lost site's key into backup.encryption_key_file. Nothing was changed."
+        raise Refused("backup-unreadable", backup.name, "it cannot be decrypted.", remedy)
     segments = backups.binlogs.list_segments(archive.compute_listing_start(start, backup))
     until = archive.find_reach(start, archive.join_segments(segments)).until
     live = find_deployment(backups.journal, until)

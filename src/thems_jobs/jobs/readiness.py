@@ -14,8 +14,8 @@ from thems_jobs.ops.monitoring.logs import check_scheduled_runs
 
 
 def add_readiness(platform: Platform, clients: Clients, checks: Sequence[Check]) -> tuple[Check, ...]:
-    """Return `doctor`'s checks, and the readiness list if they have passed. Before `up`, no proof is asked for."""
-    if not has_passed(checks):
+    """Return `doctor`'s checks, and the readiness list unless they ended early. Before `up`, no proof is asked for."""
+    if not (has_passed(checks) or any(check.name == "VMs" for check in checks)):
         return tuple(checks)
     is_built = not any(check.name == "VMs" and check.result is Result.NEXT_STEP for check in checks)
     return (*checks, *check_readiness(platform, fetch_proof(platform, clients) if is_built else None))
