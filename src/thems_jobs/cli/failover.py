@@ -65,14 +65,14 @@ def failover(
 
 
 def _perform(templates: "Job", vms: "Job", is_drill: bool, running: stages.Stages) -> None:
-    from thems_jobs.core.planners.failover import find_unfinished
+    from thems_jobs.core.planners.failover import find_unfinished, is_restoring
     from thems_jobs.jobs import certificate
     from thems_jobs.jobs import failover as job
 
     platform, clients, https = vms.platform, running.clients, vms.platform.balancing.https
-    state = find_unfinished(clients.proxmox.read_record()[0], is_drill)
-    state = state or job.begin(clients, is_drill)
-    if not (running.run(templates) and running.run(vms)):
+    record = clients.proxmox.read_record()[0]
+    state = find_unfinished(record, is_drill) or job.begin(clients, is_drill)
+    if not (is_restoring(record) or (running.run(templates) and running.run(vms))):
         return
     if not state.ended_at:
         state = state if state.cluster else job.save_state(clients, _copy_replica(platform, clients, state))

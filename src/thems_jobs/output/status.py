@@ -444,6 +444,9 @@ def _record_lines(platform: Platform, facts: Facts) -> list[Text]:
         for query in record.asks
         if query.until > facts.at
     ]
+    if record.failover and not record.failover.ended_at:
+        command = "thems-jobs failover --drill" if record.failover.is_drill else "thems-jobs failover"
+        lines.append(make_text(f"the failover is not finished. If it was interrupted, run: {command}", "bold yellow"))
     if record.approved and not facts.active_lease:
         approved = record.approved
         text = f"plan {approved.digest}, approved by {approved.by} on {format_time(approved.at, zone)}, is not finished"

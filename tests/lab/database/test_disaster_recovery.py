@@ -2,6 +2,7 @@
 
 import re
 import shutil
+import signal
 import threading
 import time
 from collections.abc import Iterator
@@ -114,6 +115,13 @@ def restore_shop(shop: DatabaseShop, *words: str) -> str:
     return " ".join(said.split())
 
 
+def kill_after(shop: DatabaseShop, action: str, *words: str) -> str:
+    """Run a command, and kill it after a step. Return its output."""
+    run = shop.start(*words, "--yes", on_step=kill_when(lambda run: run.steps[-1][0] == action)).wait(3000)
+    assert run.code == -signal.SIGKILL, str(run)
+    return " ".join(run.said.split())
+
+
 def read_release(shop: DatabaseShop) -> str:
     (release,) = {shop.ssh(vm, "readlink /srv/shop/current").strip() for vm in shop.tier("web")}
     return release.rpartition("/")[2]
@@ -148,8 +156,7 @@ def expect_restore_of_the_whole_shop(shop: DatabaseShop, hat: str) -> None:
         pass
     used = list_order_ids(shop)
     delete_pictures(shop, "hat")
-    killed = shop.start("restore", name, "--yes", on_step=kill_when(lambda run: run.steps[-1][0] == "wipe-db")).wait()
-    assert f"Release {release[:12]} was live then, and returns" in " ".join(killed.said.split())
+    assert f"Release {release[:12]} was live then, and returns" in kill_after(shop, "wipe-db", "restore", name)
     assert f"Lost: {len(used - kept)} order" in restore_shop(shop, "restore", name)
     assert (read_release(shop), list_order_ids(shop)) == (release, kept)
     expect_picture(shop, hat)
@@ -270,6 +277,8 @@ def test_an_imported_shop_fails_over_after_a_rollback_with_everything_on(tmp_pat
             lose_everything(shop)
         move_site_and_secrets(shop, tmp_path / "site", tmp_path / "elsewhere")
 
+        for action in ("replay", "wipe-db", "bootstrap"):
+            kill_after(shop, action, "failover")
         assert "The shop is open at this site" in restore_shop(shop, "failover")
         kept: set[int | str] = {number for (number,) in shop.query(ORDERS)}
         kept |= {one for one in acknowledged if isinstance(one, str) and Browser(shop).visit("GET", one).ok}

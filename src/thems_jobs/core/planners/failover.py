@@ -50,6 +50,11 @@ def find_unfinished(record: Record, is_drill: bool) -> FailoverState | None:
     return state if state and is_same and not (is_drill and state.ended_at) else None
 
 
+def is_restoring(record: Record) -> bool:
+    """Return whether a run has built the VMs and begun the restore. `provision` would refuse its stopped database."""
+    return bool(record.failover and record.failover.cluster and not record.failover.ended_at)
+
+
 def extend_plan(platform: Platform, whole: Plan, record: Record, point: RecoveryPoint, is_drill: bool) -> Plan:
     """Return the plan for the templates and VMs with the rest of the failover."""
     if refusals := check_site(record, is_drill):
@@ -66,6 +71,7 @@ def extend_plan(platform: Platform, whole: Plan, record: Record, point: Recovery
     notes = (f"The replica has the shop up to {moment}{release}.", effect, *([] if point.release else [NO_HISTORY]))
     copy = [] if state and state.cluster else [Step(Action.COPY_REPLICA, "store")]
     restore = [Step(action, DATABASE) for action in (Action.REPLAY, Action.RESTORE_DB, Action.REOPEN)]
+    whole = Plan() if is_restoring(record) else whole
     vms = replace(whole, notes=tuple(note for note in whole.notes if not note.startswith("In this order")))
     return append_steps(vms, [*copy, *restore], notes)
 

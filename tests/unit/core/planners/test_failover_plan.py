@@ -8,7 +8,7 @@ import pytest
 from tests.support.platform_files import whole_example
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core import record
-from thems_jobs.core.plan import Action, Plan
+from thems_jobs.core.plan import Action, Plan, Refusal
 from thems_jobs.core.planners import failover
 from thems_jobs.core.planners.failover import RecoveryPoint
 from thems_jobs.core.record import FailoverState, Record, ReleaseState
@@ -47,6 +47,14 @@ def test_what_remains_depends_on_the_site(
     for is_drill, expected in ((False, real), (True, drill)):
         plan = failover.extend_plan(platform, Plan(), site, POINT, is_drill)
         assert (None if plan.refusals else [step.action for step in plan.steps]) == expected
+
+
+@pytest.mark.parametrize("was_drill", [False, True])
+def test_a_stopped_database_does_not_refuse_the_rest_of_its_restore(platform: Platform, was_drill: bool) -> None:
+    stopped = Plan(refusals=(Refusal("galera-all-down", "tier db", "no member", "one", "Recover it."),))
+    site = Record(failover=replace(DONE, ended_at=0, is_drill=was_drill))
+    assert not failover.extend_plan(platform, stopped, site, POINT, is_drill=False).refusals
+    assert failover.extend_plan(platform, stopped, Record(), POINT, is_drill=False).refusals
 
 
 def test_the_data_of_a_drill_is_never_the_start_of_a_failover() -> None:
