@@ -141,6 +141,7 @@ def test_refunds_return_at_once_and_orders_that_were_set_back_are_marked(
         assert restores.reconcile()["set_back"] >= 2
     assert (status(shop, refunded), status(shop, shipped)) == ("refunded", "processing")
     assert notes(shop, shipped).count("Its status was &quot;Completed&quot;") == 1
+    restores.restore(restores.back_up())  # the marks outlast a second restore
     staff, orders = shop.administrator(), f"{shop.url}/wp-admin/edit.php?post_type=shop_order"
     page = staff.get(orders, timeout=120).text
     assert f"#{number(shipped)}</a> (was Completed)" in page

@@ -66,7 +66,7 @@ def failover(
 
 def _perform(templates: "Job", vms: "Job", is_drill: bool, running: stages.Stages) -> None:
     from thems_jobs.core.planners.failover import find_unfinished, is_restoring
-    from thems_jobs.jobs import certificate
+    from thems_jobs.jobs import backup, certificate
     from thems_jobs.jobs import failover as job
 
     platform, clients, https = vms.platform, running.clients, vms.platform.balancing.https
@@ -78,7 +78,11 @@ def _perform(templates: "Job", vms: "Job", is_drill: bool, running: stages.Stage
         state = state if state.cluster else job.save_state(clients, _copy_replica(platform, clients, state))
         if not _restore(platform, running, state):
             return
-        job.save_state(clients, replace(state, ended_at=clients.clock.now()))
+        opened_at = clients.clock.now()
+        # Otherwise the latest backup would be that of this site's empty database.
+        if not (is_drill or running.run(backup.job(platform, backup.Parameters(opened_at), clients), is_implied=True)):
+            return
+        job.save_state(clients, replace(state, ended_at=opened_at))
     if https and https.acme and not is_drill:
         running.run(certificate.job(platform, clients))
 

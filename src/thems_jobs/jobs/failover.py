@@ -12,7 +12,7 @@ from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.roles.database.retention import RetentionPolicy
 from thems_jobs.core.roles.store import get_binlog_prefix, get_replica
 from thems_jobs.core.schema.platform import Platform
-from thems_jobs.errors import Refused
+from thems_jobs.errors import Refused, ThemsError
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.release_history import find_deployment
 from thems_jobs.ops.replica_writer import ReplicationPair
@@ -40,7 +40,12 @@ def find_recovery_point(platform: Platform) -> RecoveryPoint:
     prefix, objects = f"{platform.name}-{cluster.tier}-", Objects(replica, cluster.backup.bucket, [replica.endpoint])
     bucket = Bucket(objects, prefix, Path(cluster.backup.encryption_key_file))
     backups = Backups(bucket, prefix, RetentionPolicy(), binlog_prefix=get_binlog_prefix(platform))
-    if not (positions := archive.list_positions(backups.list_backups())) or backups.binlogs is None:
+    try:
+        positions = archive.list_positions(backups.list_backups())
+    except ThemsError as error:
+        error.subject = f"the replica at {replica.endpoint}"
+        raise
+    if not positions or backups.binlogs is None:
         remedy = "Check store.replica, and that the platform has the name of the lost one. Nothing was changed."
         detail = f"bucket {objects.bucket} has no backup {prefix}…."
         raise Refused("failover-replica-unusable", "the replica", detail, remedy)

@@ -279,6 +279,7 @@ def test_an_imported_shop_fails_over_after_a_rollback_with_everything_on(tmp_pat
 
         for action in ("replay", "wipe-db", "bootstrap"):
             kill_after(shop, action, "failover")
+        empty = backups(shop)[-1]
         assert "The shop is open at this site" in restore_shop(shop, "failover")
         kept: set[int | str] = {number for (number,) in shop.query(ORDERS)}
         kept |= {one for one in acknowledged if isinstance(one, str) and Browser(shop).visit("GET", one).ok}
@@ -286,6 +287,7 @@ def test_an_imported_shop_fails_over_after_a_rollback_with_everything_on(tmp_pat
         print(f"{len(lost)} of {len(acknowledged)} orders and uploads are lost: {lost_at - min(lost):.0f} s")
         assert safe <= kept
         assert read_release(shop) == release
+        assert backups(shop)[-1] != empty, "the latest backup is that of the empty database"
         script = tmp_path / "token.php"
         script.write_text("<?php require '/srv/shop/current/wp-load.php'; echo ERP_TOKEN;")
         assert shop.ssh(shop.tier("web")[0], "sudo", "-u", "shop", "php", given=script) == "secret token"

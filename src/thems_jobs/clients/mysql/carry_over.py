@@ -16,7 +16,8 @@ HELD_UNTIL = 4102444800  # 2100-01-01: the date of held actions and WP-Cron even
 # Their only effect is in the database, which the restore has undone. So they must run again.
 REPEATABLE_HOOKS = (
     "^(action_scheduler|publish_future_post|thems_|wc-admin_|wc_product_(start|end)_scheduled_sale|wc_run_batch"
-    "|wc_schedule_pending_batch|wc_update_|woocommerce_(cancel_unpaid_orders|flush_rewrite_rules|run_|update_))"
+    "|wc_schedule_pending_batch|wc_update_|woocommerce_(cancel_unpaid_orders|flush_rewrite_rules|run_|update_)"
+    "|woocommerce_delete_legacy_report_transients)"
 )
 BITS = {"tinyint": 7, "smallint": 15, "mediumint": 23, "int": 31, "bigint": 63}  # of the signed types
 COUNTERS = (
@@ -82,10 +83,18 @@ class ShopDatabase:
         if state.payments or self._name("thems_payu_payments"):
             left = {"at": int(now), "payments": state.payments, "orders": [*state.orders], "is_exact": state.is_exact}
             self._write_option("thems_payu_restore", json.dumps(left))
-        marker = {"cluster": cluster, "point": int(state.since), "until": until, "orders": state.orders}
+        orders = {**self._read_marked_orders(), **state.orders}
+        marker = {"cluster": cluster, "point": int(state.since), "until": until, "orders": orders}
         more = {"stays_closed": state.in_maintenance or is_drill, "is_drill": is_drill}
         self._write_option("thems_drill", "1" if is_drill else "", "yes")
         self._write_option(MARKER, json.dumps(marker | more))
+
+    def _read_marked_orders(self) -> dict[str, str]:
+        """Return the orders that an earlier restore has set back, and that staff have not checked yet."""
+        try:
+            return dict(json.loads(self._read_option(MARKER))["orders"])  # PHP writes no orders as []
+        except (ValueError, TypeError, KeyError):
+            return {}
 
     def _name(self, table: str) -> str:
         """Return a table's quoted name; "" if it does not exist."""

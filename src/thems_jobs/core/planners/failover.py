@@ -71,6 +71,7 @@ def extend_plan(platform: Platform, whole: Plan, record: Record, point: Recovery
     notes = (f"The replica has the shop up to {moment}{release}.", effect, *([] if point.release else [NO_HISTORY]))
     copy = [] if state and state.cluster else [Step(Action.COPY_REPLICA, "store")]
     restore = [Step(action, DATABASE) for action in (Action.REPLAY, Action.RESTORE_DB, Action.REOPEN)]
+    restore += [] if is_drill else [Step(Action.BACKUP, DATABASE)]
     whole = Plan() if is_restoring(record) else whole
     vms = replace(whole, notes=tuple(note for note in whole.notes if not note.startswith("In this order")))
     return append_steps(vms, [*copy, *restore], notes)

@@ -46,7 +46,8 @@ def test_what_remains_depends_on_the_site(
     assert record.read(record.write(site, "shop"), "shop") == site
     for is_drill, expected in ((False, real), (True, drill)):
         plan = failover.extend_plan(platform, Plan(), site, POINT, is_drill)
-        assert (None if plan.refusals else [step.action for step in plan.steps]) == expected
+        backup = [Action.BACKUP] if expected and not is_drill else []
+        assert (None if plan.refusals else [step.action for step in plan.steps]) == (expected and expected + backup)
 
 
 @pytest.mark.parametrize("was_drill", [False, True])
