@@ -41,7 +41,10 @@ def diagnose(
     if name not in COMMANDS:
         execute.raise_usage_errors([f"NAME: found {name!r}, expected one of {', '.join(COMMANDS)}."])
     given = {key: value for key, value in (("--machine", machine), ("--since", since), (ARGUMENT, argument)) if value}
-    execute.raise_usage_errors([f"{name} takes no {key}." for key in given if key not in COMMANDS[name]])
+    errors = [f"{name} takes no {key}." for key in given if key not in COMMANDS[name]]
+    for key, value in given.items():
+        errors += [] if value.isprintable() else [f"{key}: found {value!r}, expected text without control characters."]
+    execute.raise_usage_errors(errors)
     if invocation.report_dir:
         execute.make_report_dir(invocation.report_dir)
     words = name.split()

@@ -29,7 +29,7 @@ class ReportedKeys:
 def validate(platform: Platform, names: Sequence[str]) -> list[str]:
     """Return a message for each name that no VM of the platform can have."""
     form = f"{platform.name}-TIER-NUMBER with one of the tiers {', '.join(platform.tiers)}"
-    return [f"{name!r} is not a VM's name: expected {form}." for name in names if not find_tier(platform, name)]
+    return [f"NAME: found {name!r}, expected {form}." for name in names if not find_tier(platform, name)]
 
 
 def observe_job(platform: Platform, clients: Clients, previous: Facts | None, scope: RefreshScope) -> Facts:

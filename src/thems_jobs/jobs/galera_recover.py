@@ -31,7 +31,7 @@ def validate(platform: Platform, parameters: Parameters) -> list[str]:
         return ["The platform file has no database.cluster: there is nothing to recover."]
     if parameters.bootstrap and find_tier(platform, parameters.bootstrap) != settings.tier:
         form = f"{platform.name}-{settings.tier}-NUMBER"
-        return [f"--bootstrap {parameters.bootstrap}: a database node's name is {form}."]
+        return [f"--bootstrap: found {parameters.bootstrap!r}, expected a database node's name, {form}."]
     return []
 
 

@@ -91,7 +91,7 @@ class Parameters:
 def validate(platform: Platform, parameters: Parameters) -> list[str]:
     """Return a message for each unknown tier."""
     unknown = [tier for tier in parameters.tiers if tier not in platform.tiers]
-    return [f"Unknown tier {tier!r}: the platform has {', '.join(platform.tiers)}." for tier in unknown]
+    return [f"TIERS: found {tier!r}, expected one of {', '.join(platform.tiers)}." for tier in unknown]
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:

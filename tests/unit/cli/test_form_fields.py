@@ -20,6 +20,13 @@ EVENT = {"tier": {"web": "4"}, "until": LATER}
 FIELDS: dict[tuple[str, str], tuple[str, dict[str, Any]]] = {
     ("daily-report", "DAY"): ("daily-report", {"day": BAD}),
     ("daily-report", "EVENT"): ("daily-report", {"event": BAD}),
+    ("accept-host-keys", "MACHINES"): ("accept-host-keys", {"names": [BAD]}),
+    ("diagnose", "ARGUMENT"): ("diagnose", {"name": "logs", "argument": BAD}),
+    ("diagnose", "MACHINE"): ("diagnose", {"name": "logs", "machine": BAD}),
+    ("diagnose", "SINCE"): ("diagnose", {"name": "logs", "since": BAD}),
+    ("galera-recover", "BOOTSTRAP"): ("galera-recover", {"bootstrap": BAD}),
+    ("provision", "EXCLUDE_NODE"): ("provision", {"exclude-node": BAD}),
+    ("template-build", "TIERS"): ("template build", {"tiers": [BAD]}),
     ("load-test", "MAX_P95"): ("load-test", {"max-p95": BAD}),
     ("load-test", "MAX_ERRORS"): ("load-test", {"max-errors": BAD}),
     ("load-test", "SCENARIO"): ("load-test", {"scenario": BAD}),
@@ -83,7 +90,7 @@ def test_a_bad_value_is_named_and_ends_with_exit_2(
 ) -> None:
     (command, values), file = FIELDS[field], platform_file.with_name("parameters.json")
     file.write_text(json.dumps(values))
-    code, out, err = run(command, "--platform", platform_file, "--parameters", file)
+    code, out, err = run(*command.split(), "--platform", platform_file, "--parameters", file)
     assert (code, out) == (2, "")
     assert re.search(rf"found '?\"?\.\./a b|Invalid value for '--{[*values][-1]}'", " ".join(err.split())), err
     assert "\u202e" not in err

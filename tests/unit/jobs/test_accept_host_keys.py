@@ -75,7 +75,7 @@ def test_a_key_is_not_accepted_unless_the_guest_agent_reports_a_new_one(key: str
 
 def test_a_name_that_no_vm_can_have_is_a_usage_error() -> None:
     (sentence,) = validate(PLATFORM, ["shop-web-1", "web1"])
-    assert sentence.startswith("'web1' is not a VM's name")
+    assert sentence.startswith("NAME: found 'web1', expected ")
 
 
 def test_the_fingerprint_is_the_one_of_openssh(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from thems_jobs.output import terminal
 @pytest.mark.parametrize("name", ["shop-web-1", "db-1", "shop-db-x", "other-db-1"])
 def test_only_a_database_node_can_be_bootstrapped(name: str) -> None:
     (sentence,) = validate(PLATFORM, Parameters(name))
-    assert sentence == f"--bootstrap {name}: a database node's name is shop-db-NUMBER."
+    assert sentence == f"--bootstrap: found {name!r}, expected a database node's name, shop-db-NUMBER."
 
 
 def test_a_platform_without_a_cluster_has_nothing_to_recover() -> None:
