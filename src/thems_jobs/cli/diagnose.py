@@ -58,6 +58,7 @@ def diagnose(
             print(lines[-1], flush=True)
     if invocation.report_dir:
         title = f"thems-jobs {name}"
-        verdict = next(filter(None, reversed(lines)), "") if name in ("status", "doctor") else ""
+        last_paragraph = " ".join("\n".join(lines).strip().rpartition("\n\n")[2].split())
+        verdict = last_paragraph if name in ("status", "doctor") else ""
         write_output(title, lines, verdict or f"{title}: see the report.", invocation.report_dir)
     raise typer.Exit(process.returncode)
