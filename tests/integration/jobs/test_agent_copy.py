@@ -99,7 +99,8 @@ def test_the_package_has_a_copy_too_and_learns_whether_one_is_stale(tmp_path: Pa
 def test_jobs_keep_the_last_valid_commit_and_say_so(tmp_path: Path, name: str, text: str, error: str) -> None:
     checkout, copy = tmp_path / "job" / "fetched-platform", tmp_path / "thems-jobs" / "shop" / "platform"
     commit(
-        checkout, {"platform.yaml": PLATFORM, "site/site.yaml": "title: Shop\ntheme: storefront\nthemes: [storefront]"}
+        checkout,
+        {"platform.yaml": PLATFORM, "site/site.yaml": "title: Shop\ntheme: storefront\nthemes: {storefront: '*'}"},
     )
     launch(tmp_path, "job", "platform -")
     commit(checkout, {name: text})
