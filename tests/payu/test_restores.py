@@ -76,7 +76,8 @@ def test_a_restore_says_if_payu_could_not_be_asked(shop: Shop, payu: PayU, resto
     staff, notice = shop.administrator(), "not reconciled with PayU yet"
     assert notice in staff.get(f"{shop.url}/wp-admin/", timeout=120).text
     payu.is_down = False
-    shop.reconcile()
+    restores.session.execute("UPDATE wp_thems_payu_payments SET ask_at = 0 WHERE asked_at = 1")  # a minute later
+    shop.ask("do_action('thems_payu_reconcile');")
     assert notice not in staff.get(f"{shop.url}/wp-admin/", timeout=120).text
     assert problems(shop, payu.orders[mine]) == ["gone"]
 

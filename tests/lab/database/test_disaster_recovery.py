@@ -254,12 +254,14 @@ def move_site_and_secrets(shop: NewShop, site: Path, to: Path) -> None:
 
 
 @pytest.mark.woocommerce
-def test_an_imported_shop_fails_over_after_a_rollback_with_everything_on(tmp_path: Path) -> None:
+def test_an_imported_shop_fails_over_after_a_rollback_with_everything_on(
+    tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
     """The site is lost under orders and uploads, just before a replication pass. It prints what that has cost."""
-    (tmp_path / "old").mkdir()
+    home = tmp_path_factory.mktemp("old")  # short: WordPress stores it in a column of 100 characters
     with restore("everything", tmp_path) as full, replicating(full, tmp_path):
         shop = NewShop(**vars(full))
-        with run_old_woocommerce(tmp_path / "old", shop.layout.netns, "mariadb", has_hpos=True) as old:
+        with run_old_woocommerce(home, shop.layout.netns, "mariadb", has_hpos=True) as old:
             shop.convert(tmp_path / "site", old.address)
             shop.run("import", "copy", old.address, "--skip-staging", "--yes")
             shop.run("import", "cut-over", "--yes")
