@@ -248,7 +248,7 @@ def move_site_and_secrets(shop: NewShop, site: Path, to: Path) -> None:
     (to / "secrets").mkdir(parents=True, mode=0o700)
     for secret in (Path(settings.key_file), get_secrets_folder(settings, site)):
         shutil.move(secret, to / "secrets")
-    shutil.rmtree(settings.cache_folder)
+    shutil.rmtree(settings.cache_folder, ignore_errors=True)
     key, manifest = to / "secrets" / Path(settings.key_file).name, site.rename(to / "site") / "site.yaml"
     change_platform(shop.layout, {"shop.key_file": str(key), "shop.manifest": str(manifest)})
 
@@ -264,7 +264,7 @@ def test_an_imported_shop_fails_over_after_a_rollback_with_everything_on(
         with run_old_woocommerce(home, shop.layout.netns, "mariadb", has_hpos=True) as old:
             shop.convert(tmp_path / "site", old.address)
             shop.run("import", "copy", old.address, "--skip-staging", "--yes")
-            shop.run("import", "cut-over", "--yes")
+            shop.run("import", "cut-over", "--skip-staging", "--yes")
         release = read_release(shop)
         deploy_change(shop, 1)
         shop.run("wordpress-rollback", "--yes")
