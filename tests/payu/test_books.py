@@ -236,7 +236,10 @@ class History:
         story = f"{' '.join(self.trace)}\n{shown}, kept {kept}, paid back {paid_back}"
         self.seen.update(shown["flags"] or ["agrees, with money" if completed else "agrees, without money"])
         assert agrees or shown["flags"], f"not flagged: {story}"
-        assert not agrees or {*shown["flags"]} <= {"capture", "capture-unknown"}, f"a false alarm: {story}"
+        # PayU does not report a partial capture. If that is lost with the site, the shop assumes the full amount.
+        is_partial = any(self.payu.captured[one] < int(self.payu.orders[one]["totalAmount"]) for one in completed)
+        excused = {"capture", "capture-unknown", *(["gone"] if self.has_lost_site and is_partial else [])}
+        assert not agrees or {*shown["flags"]} <= excused, f"a false alarm: {story}"
         if self.list_payments(HELD):
             is_refused = "capture" in shown["flags"] and not self.pos.captures_partly
             assert shown["status"] in ("on-hold", "pending") or is_refused, f"an authorisation hangs: {story}"
