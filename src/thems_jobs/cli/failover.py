@@ -78,13 +78,13 @@ def _perform(templates: "Job", vms: "Job", is_drill: bool, running: stages.Stage
         state = state if state.cluster else job.save_state(clients, _copy_replica(platform, clients, state))
         if not _restore(platform, running, state):
             return
+    if https and https.acme and not is_drill and not running.run(certificate.job(platform, clients)):
+        return
+    if not state.ended_at:
         opened_at = clients.clock.now()
         # Otherwise the latest backup would be that of this site's empty database.
-        if not (is_drill or running.run(backup.job(platform, backup.Parameters(opened_at), clients), is_implied=True)):
-            return
-        job.save_state(clients, replace(state, ended_at=opened_at))
-    if https and https.acme and not is_drill:
-        running.run(certificate.job(platform, clients))
+        if is_drill or running.run(backup.job(platform, backup.Parameters(opened_at), clients), is_implied=True):
+            job.save_state(clients, replace(state, ended_at=opened_at))
 
 
 def _copy_replica(platform: "Platform", clients: "Clients", state: "FailoverState") -> "FailoverState":
