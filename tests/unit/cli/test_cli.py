@@ -127,7 +127,7 @@ def run(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> 
         (["scale", "--tier", "web=6", "--until", LATER, "--reason", "x" * 201], r"found 201 characters"),
         (["scale", "--calendar", "/nowhere.yaml"], r"/nowhere.yaml: the calendar cannot be read"),
         (["scale", "--frobnicate"], r"No such option: --frobnicate"),
-        (["template", "build", "wbe"], r"[Uu]nknown tier 'wbe'"),
+        (["template", "build", "wbe"], r"found 'wbe', expected one of"),
     ],
 )
 def test_bad_input_is_a_clear_sentence_and_exit_2(
