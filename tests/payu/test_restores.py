@@ -82,6 +82,16 @@ def test_a_restore_says_if_payu_could_not_be_asked(shop: Shop, payu: PayU, resto
     assert problems(shop, payu.orders[mine]) == ["gone"]
 
 
+def test_a_second_restore_keeps_what_the_first_has_not_reconciled(shop: Shop, payu: PayU, restores: Restores) -> None:
+    backup = restores.back_up()
+    payu.pay(mine := make_order(shop, payu))
+    restores.restore(backup)
+    restores.journal.clear()  # it is older than the next backup
+    restores.restore(restores.back_up())
+    restores.reconcile()
+    assert problems(shop, payu.orders[mine]) == ["gone"]
+
+
 def test_one_time_events_that_may_have_run_are_held_until_staff_decide(shop: Shop, restores: Restores) -> None:
     shop.ask(SCHEDULE)
     restores.restore(restores.back_up(), closes=True)

@@ -81,19 +81,24 @@ class ShopDatabase:
                 (_format_time(HELD_UNTIL), _format_time(until), REPEATABLE_HOOKS),
             )
         if state.payments or self._name("thems_payu_payments"):
-            left = {"at": int(now), "payments": state.payments, "orders": [*state.orders], "is_exact": state.is_exact}
+            earlier = self._read_json("thems_payu_restore")  # what the plugin had not taken over yet
+            left = {
+                "at": int(now), "payments": [*earlier.get("payments", ()), *state.payments],
+                "orders": [*earlier.get("orders", ()), *state.orders],
+                "is_exact": state.is_exact and earlier.get("is_exact", True),
+            }  # fmt: skip
             self._write_option("thems_payu_restore", json.dumps(left))
-        orders = {**self._read_marked_orders(), **state.orders}
+        orders = {**(self._read_json(MARKER).get("orders") or {}), **state.orders}  # unless staff have checked them
         marker = {"cluster": cluster, "point": int(state.since), "until": until, "orders": orders}
         more = {"stays_closed": state.in_maintenance or is_drill, "is_drill": is_drill}
         self._write_option("thems_drill", "1" if is_drill else "", "yes")
         self._write_option(MARKER, json.dumps(marker | more))
 
-    def _read_marked_orders(self) -> dict[str, str]:
-        """Return the orders that an earlier restore has set back, and that staff have not checked yet."""
+    def _read_json(self, name: str) -> dict[str, Any]:
+        """Return the object that an earlier restore has left in an option, or {}."""
         try:
-            return dict(json.loads(self._read_option(MARKER))["orders"])  # PHP writes no orders as []
-        except (ValueError, TypeError, KeyError):
+            return dict(json.loads(self._read_option(name)))
+        except (ValueError, TypeError):
             return {}
 
     def _name(self, table: str) -> str:
