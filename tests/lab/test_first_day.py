@@ -64,7 +64,8 @@ def buy_and_pay(shop: str, payu: PayU) -> None:
     (order,) = parse_qs(urlsplit(payment_page).query)["orderId"]
     payu.pay(order)
     body, target = payu.notification(order), payu.orders[order]["notifyUrl"].replace(shop, url)
-    assert payu.send(target, body, {**payu.signed("300746", body), "Host": urlsplit(shop).netloc}) == 200
+    status = payu.send(target, body, {**payu.signed("300746", body), "Host": urlsplit(shop).netloc})
+    assert status == 202, "PayU resends it until the payment can be in the replica"
 
 
 @dataclass
