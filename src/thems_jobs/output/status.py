@@ -107,7 +107,7 @@ def build_status_json(
         "claims": [_claim_json(claim) for claim in record.claims],
         "unmanaged_vms": [asdict(stranger) for stranger in facts.unmanaged_vms],
         "expiring": expiry_warnings(platform, facts),
-        "warnings": [*soon, *_describe_missing_redundancy(platform, facts)],
+        "warnings": [*soon, *_describe_availability_risks(platform, facts)],
         "nodes": {node.name: node.problem for node in list_unhealthy_nodes(platform, facts)},
         "unreachable_vms": [asdict(vm) for vm in facts.unreachable_vms],
         "orphaned_vms": [asdict(vm) for vm in facts.orphaned_vms],
@@ -249,7 +249,7 @@ def render_status(
         for vm in facts.unmanaged_vms
     ]  # fmt: skip
     parts += [make_text(text, "yellow") for text in expiry_warnings(platform, facts)]
-    parts += [make_text(text, "bold yellow") for text in (*soon, *_describe_missing_redundancy(platform, facts))]
+    parts += [make_text(text, "bold yellow") for text in (*soon, *_describe_availability_risks(platform, facts))]
     parts += [
         make_text(f"node {node.name} {node.problem}", "bold red") for node in list_unhealthy_nodes(platform, facts)
     ]
@@ -281,10 +281,10 @@ def _vm_table(platform: Platform, facts: Facts) -> RenderableType:
     return table
 
 
-def _describe_missing_redundancy(platform: Platform, facts: Facts) -> list[str]:
-    usages = compute_tier_usages(platform, facts).items()
-    tiers = [f"tier {tier}: {usage.missing_redundancy}" for tier, usage in usages if usage.missing_redundancy]
-    return [*tiers, *find_drift(platform, facts, compute_tier_usages(platform, facts)).values()]
+def _describe_availability_risks(platform: Platform, facts: Facts) -> list[str]:
+    usages = compute_tier_usages(platform, facts)
+    tiers = [f"tier {tier}: {usage.missing_redundancy}" for tier, usage in usages.items() if usage.missing_redundancy]
+    return [*tiers, *find_drift(platform, facts, usages).values()]
 
 
 def _backlog_lines(waiting: Backlog, platform: Platform) -> list[str]:
