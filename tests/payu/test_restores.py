@@ -11,6 +11,7 @@ from tests.payu.orders import make_order, number
 from tests.payu.restores import Restores, restoring
 from tests.payu.shops import Shop, found
 from tests.payu.test_woocommerce import become, notes, problems, status
+from thems_jobs.clients.mysql.carry_over import ShopDatabase
 
 woocommerce = pytest.mark.woocommerce
 PAY_AGAIN = "WC()->payment_gateways()->payment_gateways()['thems_payu']->process_payment($given);"
@@ -90,6 +91,7 @@ def test_a_second_restore_keeps_what_the_first_has_not_reconciled(shop: Shop, pa
     restores.restore(restores.back_up())
     restores.reconcile()
     assert problems(shop, payu.orders[mine]) == ["gone"]
+    assert ShopDatabase(restores.session, "shop").is_prepared("cluster-1"), "PHP has rewritten the marker"
 
 
 def test_one_time_events_that_may_have_run_are_held_until_staff_decide(shop: Shop, restores: Restores) -> None:

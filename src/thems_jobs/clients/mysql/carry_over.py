@@ -11,7 +11,7 @@ from thems_jobs.core.importing.sql import quote_name
 from thems_jobs.core.roles.database.carry_over import CarryOver, raise_counters
 from thems_jobs.core.roles.database.orders import PREFIX_QUERY
 
-MARKER = "thems_restored"  # the option that restore.php and the must-use plugin thems-restore.php read
+MARKER = "thems_restored"  # the option that restore-*.php and the must-use plugin thems-restore.php read
 HELD_UNTIL = 4102444800  # 2100-01-01: the date of held actions and WP-Cron events, also in that plugin
 # Their only effect is in the database, which the restore has undone. So they must run again.
 REPEATABLE_HOOKS = (
@@ -55,7 +55,7 @@ class ShopDatabase:
 
     def is_prepared(self, cluster: str) -> bool:
         """Return whether `prepare` has finished in the cluster with this UUID."""
-        return f'"cluster": "{cluster}"' in self._read_option(MARKER)
+        return self._read_json(MARKER).get("cluster") == cluster
 
     def raise_counters(self, state: CarryOver, wiped_at: float) -> CarryOver:
         """Raise all AUTO_INCREMENT counters. Return a state with only the new ones."""
