@@ -61,6 +61,7 @@ from thems_jobs.core.record import Claim, Record, read, write
 from thems_jobs.core.schema.platform import (
     Platform,
     Timeouts,
+    build_hardware_options,
     get_vmid_range,
     list_addresses,
 )
@@ -260,7 +261,8 @@ class Schedule:
             self.platform.name, name, vmid, tier, Phase.SERVING, format_build("debian", at), ROLES[tier], at, vm.key
         )
         vm.description, vm.tags = write_stamp(stamp), build_tags(stamp)
-        vm.options = {"ipconfig0": f"ip={get_address(self.platform, name)}/16", "cores": "1", "memory": "1024"}
+        vm.options = {key: str(value) for key, value in build_hardware_options(self.platform.tiers[tier]).items()}
+        vm.options |= {"ipconfig0": f"ip={get_address(self.platform, name)}/16", "onboot": "1", "agent": "enabled=1"}
         vm.running, vm.ready_at, vm.converged = True, at, self.platform.tiers[tier].role
         self.world.vms[vmid] = vm
 
@@ -474,14 +476,22 @@ def _carry_out(effect: Callable[[], object]) -> None:
 # Generating a schedule from a seed
 
 
-def schedule_of(seed: int, trace: Callable[[str], None] = lambda _line: None) -> Schedule:
-    """Run the seed's schedule to its end. Raise Broken if an invariant is violated."""
+def draw_schedule(seed: int, trace: Callable[[str], None]) -> Schedule:
+    """Return the seed's platform in a world without VMs."""
     chance = random.Random(seed)
     platform = make_platform(chance)
-    if seed % DATABASES_EVERY == 1:
-        platform = with_databases(platform, chance)
-    schedule = Schedule(platform, chance, trace)
-    wish = _begin_with_databases(schedule) if platform.database else _begin(schedule)
+    return Schedule(with_databases(platform, chance) if seed % DATABASES_EVERY == 1 else platform, chance, trace)
+
+
+def choose_wish(schedule: Schedule) -> Wish:
+    """Choose the initial state and the command."""
+    return _begin_with_databases(schedule) if schedule.platform.database else _begin(schedule)
+
+
+def schedule_of(seed: int, trace: Callable[[str], None] = lambda _line: None) -> Schedule:
+    """Run the seed's schedule to its end. Raise Broken if an invariant is violated."""
+    schedule = draw_schedule(seed, trace)
+    wish, platform, chance = choose_wish(schedule), schedule.platform, schedule.chance
     if platform.database and seed % CHANGED_EVERY == 1:
         schedule.world.password = "second"
     if platform.database and chance.random() < 0.35:

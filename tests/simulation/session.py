@@ -153,6 +153,9 @@ class ProxmoxOfRun:
     def read_guest_file(self, node: str, vmid: int, path: str) -> str | None:
         return self._session.read(lambda: self._cluster.read_guest_file(node, vmid, path))
 
+    def fetch_backup_jobs(self) -> dict[int, str]:
+        return self._session.read(self._cluster.fetch_backup_jobs)
+
     def list_tasks(self) -> tuple[Task, ...]:
         return self._session.read(self._cluster.list_tasks)
 

@@ -2,8 +2,11 @@
 
 import pytest
 
-from tests.simulation.schedules import scale_wish
+from tests.simulation.schedules import ROLES, provision_wish, scale_wish
+from tests.simulation.session import Faults
+from tests.simulation.simulate import play
 from tests.simulation.test_os_upgrade import begin, done
+from tests.support.sampling import WHOLE, seed
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.jobs import scale
 
@@ -28,3 +31,46 @@ def test_scaling_waits_for_the_backup_of_the_record_vm(share: float, code: ExitC
     assert outcome
     assert outcome.exit is code, outcome.message
     assert len(schedule.in_use("web")) == count - (code is not ExitCode.OK)
+
+
+@pytest.mark.timeout(0)
+def test_each_run_finishes_and_erases_nothing_while_an_administrator_works() -> None:
+    assert play(seed(), 500 if WHOLE else 10, administrator=True)[1] == []
+
+
+def test_a_replacement_names_what_it_lacks_and_waits_for_ha() -> None:
+    schedule = begin()
+    vm = schedule.in_use("web")[0]
+    vm.ha, vm.backup_job, vm.tags, vm.description = "started", "nightly", (*vm.tags, "dmz"), f"{vm.description}\nMine"
+    vm.options |= {"net0": f"{vm.options['net0']},firewall=1", "scsi1": "shared:data", "ide2": "none,media=cdrom"}
+    outcome = schedule.run(provision_wish(schedule.platform, vm.name))
+    assert outcome
+    assert (outcome.exit, [step.action for step in outcome.steps].count("stop")) == (ExitCode.OK, 1)
+    why = {change.machine: change.why for change in outcome.plan.changes}[vm.name]
+    assert why.endswith("place in the backup job nightly, HA resource, NIC firewall, disk scsi1, tag dmz, Notes")
+
+
+def test_provision_turns_options_on_and_keeps_the_rest() -> None:
+    schedule = begin()
+    vm = schedule.in_use("web")[0]
+    vm.protection, vm.tags = False, ("dmz",)
+    vm.options |= {"onboot": "0", "agent": "0,fstrim_cloned_disks=1"}
+    outcome = schedule.run(provision_wish(schedule.platform))
+    assert outcome
+    assert [step.key for step in outcome.steps] == [f"set-options {vm.name}"]
+    assert (vm.protection, vm.options["onboot"], vm.options["agent"]) == (True, "1", "enabled=1,fstrim_cloned_disks=1")
+    assert vm.tags == ("dmz", "phase-serving", "thems", "tier-web")
+
+
+def test_a_failed_change_is_undone_after_the_platform_file_is_reverted(monkeypatch: pytest.MonkeyPatch) -> None:
+    schedule = begin()
+    with monkeypatch.context() as edited:
+        edited.setitem(ROLES, "web", "changed")
+        failed = schedule.run(provision_wish(schedule.platform), Faults(playbook_fails=1))
+    again = schedule.run(provision_wish(schedule.platform))
+    assert failed
+    assert again
+    assert (failed.exit, again.exit) == (ExitCode.HALTED, ExitCode.OK)
+    assert {step.target for step in again.steps if step.action == "converge"} == {
+        v.name for v in schedule.in_use("web")
+    }

@@ -46,7 +46,7 @@ class Shop:
 def test_an_event_is_announced_claimed_extended_and_ended_early_beside_cron() -> None:
     shop = Shop()
     gala = shop.event("gala", 3600, 7200, 4)
-    assert shop.cron(gala).message == "Nothing to do: everything is as declared."
+    assert shop.cron(gala).message == "Nothing to do."
     shop.clock.pass_by(gala.begins_at - shop.clock.now())
     assert "web 2 → 4 serving" in shop.cron(gala).message
     assert "Nothing to do" in shop.cron(gala).message
@@ -59,7 +59,7 @@ def test_an_event_is_announced_claimed_extended_and_ended_early_beside_cron() ->
 
     assert "web 4 → 2 serving" in shop.run(end="gala", by="bert").message
     assert "no claim is named gala" in shop.run(end="gala", by="bert").message
-    assert shop.cron(gala).message == "Nothing to do: everything is as declared."
+    assert shop.cron(gala).message == "Nothing to do."
     assert shop.web() == 2
 
 
@@ -73,7 +73,7 @@ def test_an_event_that_was_ended_early_does_not_come_back_before_its_end() -> No
         outcome = shop.cron(gala)
         assert shop.web() == 2
         assert outcome.steps == () or shop.clock.now() >= gala.ends_at
-    assert shop.cron(gala).message == "Nothing to do: everything is as declared."
+    assert shop.cron(gala).message == "Nothing to do."
     later = shop.event("gala", 600, 7200, 3)
     shop.cron(later)
     assert shop.web() == 3, "the next event of that name is a new one"

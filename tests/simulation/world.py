@@ -75,6 +75,9 @@ class Vm:
     log_markers: dict[str, float] = field(default_factory=dict)  # log markers, and when each reaches the log server
     diskless: bool = False  # its disk was deleted
     keepalived: str = "BACKUP"  # see clients/keepalived.py; here, nothing cures FAULT
+    ha: str = ""  # its state, if it is an HA resource
+    ha_request: bool = False  # HA has yet to start or stop it
+    backup_job: str = ""  # that selects it by VMID
 
     @property
     def address(self) -> str:
@@ -237,12 +240,28 @@ class World:
 
     def back_up(self, vm: Vm, seconds: float) -> None:
         """Lock a VM for a Proxmox backup of this duration. It keeps running."""
+        self.lock(vm, "backup", seconds)
 
-        def lock(text: str) -> None:
-            vm.lock, vm.version = text, vm.version + 1
+    def lock(self, vm: Vm, lock: str, seconds: float, target: str = "") -> None:
+        """Lock a VM for this duration. After a migration, it is on the node `target`."""
 
-        lock("backup")
-        self.clock.later(seconds, lambda: lock(""))
+        def unlock() -> None:
+            vm.lock, vm.node, vm.version = "", target or vm.node, vm.version + 1
+
+        vm.lock, vm.version = lock, vm.version + 1
+        self.clock.later(seconds, unlock)
+
+    def request_ha_state(self, vm: Vm, on: bool) -> str:
+        """Return the UPID of a task that ends at once. HA follows after 10 to 20 s, as seen on Proxmox VE 9.2.11."""
+
+        def follow() -> None:
+            vm.ha_request = False
+            if vm.running != (vm.ha == "started"):
+                self.power(vm, not vm.running)
+
+        vm.ha, vm.ha_request = "started" if on else "stopped", True
+        self.clock.later(self.chance.uniform(10, 20), follow)
+        return self.task(vm.node, "hastart" if on else "hastop", vm.vmid, 0.5, lambda: "")
 
     def take_id(self, vmid: int) -> None:
         """Create an unmanaged VM with this VMID."""
@@ -293,15 +312,22 @@ class Cluster:
         late = self.world.now() - vm.changed_at < LAG_S
         status = "running" if vm.running != late else "stopped"
         name = "" if self.world.now() - vm.created_at < LAG_S / 2 else vm.name
-        return VmRow(vm.vmid, name, vm.node, vm.pool, vm.tags, vm.template, status, vm.lock,
-                     int(vm.options.get("memory", 512)), int(vm.options.get("cores", 1)), vm.kind)  # fmt: skip
+        memory_mib, cores = int(vm.options.get("memory", 512)), int(vm.options.get("cores", 1))
+        return VmRow(vm.vmid, name, vm.node, vm.pool, vm.tags, vm.template, status, vm.lock, memory_mib, cores, vm.kind,
+                     vm.ha)  # fmt: skip
 
     def fetch_config(self, node: str, vmid: int) -> VmConfig | None:
         vm = self.world.vms.get(vmid)
         if vm is None or vm.node != node or vm.kind != "qemu":
             return None
         self._reach(node)
-        options = {**vm.options, "name": vm.name, "template": "1" if vm.template else "0"}
+        options = {
+            **vm.options,
+            "name": vm.name,
+            "template": str(int(vm.template)),
+            "protection": str(int(vm.protection)),
+        }
+        options["description"] = vm.description
         return VmConfig(vm.name, vm.description, vm.digest, vm.tags, vm.lock, vm.protection, vm.created_at, options)
 
     def is_running(self, node: str, vmid: int) -> bool:
@@ -317,6 +343,9 @@ class Cluster:
         self._reach(node)
         vm = self.world.ours(node, vmid, to_read=True)
         return f"{vm.key} root@{vm.name}\n" if self.world.up(vm) else None
+
+    def fetch_backup_jobs(self) -> dict[int, str]:
+        return {vm.vmid: vm.backup_job for vm in self.world.vms.values() if vm.backup_job}
 
     def list_tasks(self) -> tuple[Task, ...]:
         return tuple(list(self.world.tasks.values())[-25:])
@@ -398,7 +427,8 @@ class Cluster:
 
     def start(self, node: str, vmid: int) -> str:
         world = self.world
-        world.ours(node, vmid)
+        if (managed := world.ours(node, vmid)).ha:
+            return world.request_ha_state(managed, True)
 
         def end() -> str:
             vm = world.vms.get(vmid)
@@ -419,7 +449,9 @@ class Cluster:
 
     def shutdown(self, node: str, vmid: int, timeout_s: float) -> str:
         world, seconds = self.world, self.world.chance.uniform(0.5, min(timeout_s, 8))
-        world.before("shutdown", world.ours(node, vmid))
+        world.before("shutdown", managed := world.ours(node, vmid))
+        if managed.ha:
+            return world.request_ha_state(managed, False)
 
         def end() -> str:
             vm = world.vms.get(vmid)

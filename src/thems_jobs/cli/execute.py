@@ -180,7 +180,7 @@ def preview(
         code = ExitCode.CHANGES if invocation.detailed else ExitCode.OK
         result = (code, f"Plan {plan.digest}; nothing was changed.{now if refusals else ''}")
     else:
-        result = (ExitCode.OK, plan.finding or "Nothing to do: everything is as declared.")
+        result = (ExitCode.OK, plan.finding or "Nothing to do.")
     rows = build_machine_rows(facts)
     is_applicable = plan.steps and result[0] is not ExitCode.REFUSED
     outcome = Outcome(

@@ -1,6 +1,8 @@
 """Loading of the site manifest, and reading and writing of its lock file."""
 
+import hashlib
 import os
+import re
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -80,11 +82,20 @@ def _expand_component(value: Any) -> Any:
     return value if isinstance(value, dict) else {} if value is None else {"version": str(value)}
 
 
+def get_secret_variable(path: str) -> str:
+    """Return the variable that overrides a secret constant's path, as in THEMS_CONSTANT_SMTP_1A2B3C_FILE."""
+    name, digest = re.sub(r"[^A-Za-z0-9]+", "_", Path(path).name), hashlib.sha256(path.encode()).hexdigest()[:6]
+    return f"THEMS_CONSTANT_{name}_{digest}_FILE".upper()
+
+
 def locate_secret(path: str, key_file: str) -> str:
     """Return where a secret constant's file is on this control node.
 
     A release names its path for ever. If the secrets have moved since, it is in the same place below the shop's key.
+    In a Jenkins build, it is a credential.
     """
+    if bound := os.environ.get(get_secret_variable(path)):
+        return bound
     old, folder = Path(path), Path(key_file).parent
     moved = (one / old.parent.name / old.name for one in (folder, folder.parent))
     return path if os.path.lexists(path) else next((str(one) for one in moved if one.is_file()), path)

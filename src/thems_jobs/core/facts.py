@@ -144,7 +144,10 @@ class Machine:
     configured: bool = False  # size, cloud-init and tags are set
     memory_mib: int = 0  # as configured; 0: its tier's, once that is set, like the number of cores
     cores: int = 0
+    tags: tuple[str, ...] = ()
+    nic: str = ""  # Proxmox's `net0`
     switched_off: tuple[str, ...] = ()  # options that a serving VM needs; see machines/drift.py
+    additions: tuple[str, ...] = ()  # of administrators, which its replacement will lack
     locked: str = ""
     was_locked: bool = False  # Proxmox had locked it at the last full observation, so others are removed first
     running: bool = False

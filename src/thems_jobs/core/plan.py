@@ -45,6 +45,8 @@ class Action(StrEnum):
     AWAIT_UNLOCK = "await-unlock", ActionInfo(
         "drain", "waiting for Proxmox to unlock it", assumed_s=600, needs_no_approval=True)  # fmt: skip
     SET_HARDWARE = "set-hardware", ActionInfo("boot", "setting CPU, memory and network", blocked_by_lock=True)
+    SET_OPTIONS = "set-options", ActionInfo(
+        "configure", "turning options on", "options turned on", needs_no_approval=True)  # fmt: skip
     RESET = "reset", ActionInfo("boot", "powering off because it hangs", "powered off", blocked_by_lock=True)
     START = "start", ActionInfo("boot", "starting", blocked_by_lock=True)
     AWAIT_BOOT = "await-boot", ActionInfo("boot", "booting", assumed_s=30, runbook="boot-timeout")
@@ -297,7 +299,7 @@ class Plan:
     checks: tuple[Condition, ...] = ()
     rejoin: Rejoin | None = None
     finding: str = ""
-    done: str = "everything is as declared"
+    done: str = "no step remains"
     later: str = ""
     notes: tuple[str, ...] = ()
     for_event: bool = False

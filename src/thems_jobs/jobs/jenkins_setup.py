@@ -3,6 +3,7 @@
 import logging
 import re
 from collections.abc import Mapping
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -12,10 +13,13 @@ from thems_jobs.clients.git import query_checkout
 from thems_jobs.config import backup_folders
 from thems_jobs.config.jenkins_files import get_credential_id, list_secret_files
 from thems_jobs.config.platform_file import read_platform
+from thems_jobs.config.site_file import get_secret_variable, locate_secret, read_manifest
 from thems_jobs.core.jenkins.pipeline import Setup
 from thems_jobs.core.schema.jenkins import JenkinsConfig
 from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.shop import extras
 from thems_jobs.errors import UsageError
+from thems_jobs.ops.shop.repository import SiteFiles
 
 EXAMPLE_GIT = "//git.example.com/"  # the placeholder in jobs/defaults.yaml
 LOCK_ON_AGENT = (
@@ -85,7 +89,7 @@ def build_setup(platform: Platform, platform_file: Path, environment: Mapping[st
         )
     if platform.shop and not platform.shop.repository and not known:
         logging.getLogger(__name__).warning(LOCK_ON_AGENT)
-    files = list_secret_files(platform)
+    files = list_secret_files(platform) | _list_constant_files(platform)
     variables = {
         "THEMS_FOLDER": folder, **source, "THEMS_PLATFORM": platform_file.name,
         "THEMS_REPOSITORY": package[0], "THEMS_PACKAGE_VERSION": package[1],
@@ -96,6 +100,17 @@ def build_setup(platform: Platform, platform_file: Path, environment: Mapping[st
     is_other_user = environment.get("THEMS_JENKINS_USER", config.user) != config.user  # never upload a person's token
     secrets["thems-jenkins-token"] = (read_platform(platform_file, {}).jenkins if is_other_user else config).token_file
     return Setup(variables, folder, platform.time_zone, secrets)
+
+
+def _list_constant_files(platform: Platform) -> dict[str, str]:
+    """Return {variable: path} of the site manifest's secret constants. Raise Unreachable if git fails."""
+    if platform.shop is None:
+        return {}
+    site = SiteFiles(platform.shop)
+    with site.lock_folder() if platform.shop.repository else nullcontext():
+        manifest = site.fetch_manifest()
+        paths = extras.list_secret_files(read_manifest(manifest).constants if manifest.exists() else {}).values()
+    return {get_secret_variable(path): locate_secret(path, platform.shop.key_file) for path in paths}
 
 
 def _locate_platform(

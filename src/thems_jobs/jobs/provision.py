@@ -8,6 +8,7 @@ from thems_jobs.core.edges.edges import add_edge_steps, validate_tier_names
 from thems_jobs.core.facts import Facts, Phase
 from thems_jobs.core.job import Job
 from thems_jobs.core.machines.capacity import compute_targets, exclude_node
+from thems_jobs.core.machines.drift import list_differences
 from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.plan import Action, Plan
 from thems_jobs.core.planners import repair
@@ -16,6 +17,7 @@ from thems_jobs.core.planners.fleet import list_fixed_members
 from thems_jobs.core.planners.predict import predict_plan
 from thems_jobs.core.planners.rolling_upgrade import Stage, chain_stages
 from thems_jobs.core.planners.warm_pool import plan_with_warm_pool
+from thems_jobs.core.roles.registry import compute_tier_usages
 from thems_jobs.core.schema.edges import EDGE
 from thems_jobs.core.schema.platform import ConfigError, Platform
 from thems_jobs.ops import edges
@@ -26,6 +28,7 @@ from thems_jobs.ops.perform import perform
 
 JUST_REBUILT_S = 3600.0  # for this long, `--replace` of a fixed member counts as a repetition
 MIN_REBUILD_S = 20.0  # VMs that entered service closer together were created together
+AS_DECLARED = "everything is as declared"
 KEPT = "entered service within the last hour, is healthy and up to date. To replace it anyway, shut it down first"
 
 
@@ -79,12 +82,25 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     if platform.store and not platform.store.cluster:
         remaining = add_bucket_steps(platform.store.buckets, facts, remaining)
     remaining = repair.ungate_repairs(platform, facts, remaining, tiers, partial(plan_machines, hung=hung))
+    remaining = _add_verdict(platform, parameters, facts, repair.add_option_repairs(facts, tiers, remaining))
     missing = _describe_missing(platform, parameters, facts)
     missing += [f"{name} {KEPT}" for name in kept if not facts.machines[name].run.warm]
     if not missing:
         return remaining
     notes = (*missing, *remaining.notes) if remaining.steps else ()
     return replace(remaining, finding=f"Nothing to do: {'; '.join(missing)}.", notes=notes)
+
+
+def _add_verdict(platform: Platform, parameters: Parameters, facts: Facts, remaining: Plan) -> Plan:
+    """Return a plan without steps with what still differs. Only a run for all tiers knows that nothing does."""
+    if remaining.steps or remaining.refusals or remaining.finding:
+        return remaining
+    if differences := list_differences(platform, facts, compute_tier_usages(platform, facts)):
+        text = ". ".join(differences)
+        return replace(remaining, finding=f"Nothing to do for provision, but {text}.", later=f"{text}.")
+    if parameters.tiers or parameters.replace:
+        return remaining
+    return replace(remaining, finding=f"Nothing to do: {AS_DECLARED}.", done=AS_DECLARED)
 
 
 def _plan_machines(platform: Platform, facts: Facts, tiers: Mapping[str, int], replaced: Sequence[str]) -> Plan:

@@ -20,6 +20,7 @@ from thems_jobs.core.facts import (
     format_build,
 )
 from thems_jobs.core.job import Job, RefreshScope, StepResult
+from thems_jobs.core.machines.identity import TEMPLATE_TAG
 from thems_jobs.core.machines.image import (
     choose_image_vmid,
     compute_fresh_since,
@@ -57,7 +58,6 @@ from thems_jobs.ops.inventory.partial_templates import (
 )
 from thems_jobs.ops.inventory.storages import fetch_with_storages
 from thems_jobs.ops.inventory.templates import (
-    TAG,
     find_image_nodes,
     find_images,
     find_old_templates,
@@ -394,8 +394,9 @@ def _start(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Ma
     del platform
     machine = facts.machines[step.target]
     config, _ = _verify_identity(clients, machine)
-    if TAG not in config.tags:
-        clients.proxmox.configure(machine.node, machine.vmid, config.digest, {"tags": TAG})
+    if TEMPLATE_TAG not in config.tags:
+        tags = ";".join((*config.tags, TEMPLATE_TAG))
+        clients.proxmox.configure(machine.node, machine.vmid, config.digest, {"tags": tags})
     return _begun(clients, "starting", clients.proxmox.start(machine.node, machine.vmid))
 
 
@@ -479,7 +480,7 @@ def _expect_old(platform: Platform, clients: Clients, machine: Machine, config: 
     row = next((row for row in resources.vms if row.vmid == machine.vmid), None)
     newest = select_newest_templates(find_images(platform, machine.tier, resources, clients.proxmox))
     managed = row is not None and is_image(platform, machine.vmid, row.pool, config.description)
-    tagged = config.name == name and TAG in config.tags and not config.protection
+    tagged = config.name == name and TEMPLATE_TAG in config.tags and not config.protection
     if not managed or not tagged or machine.vmid in {template.vmid for template in newest} or not newest:
         raise IdentityMismatch(
             machine.name, f"VM {machine.vmid} is no longer an old managed template.", "It was not modified."

@@ -34,7 +34,7 @@ def converge(
 ) -> dict[str, StepResult]:  # fmt: skip
     """Configure VMs of one tier. The operator's snippets and roles reach the serving ones one at a time.
 
-    `mark_outdated` changes the stamp of such a VM first. So it is configured again if the change halts and is reverted.
+    `mark_outdated` changes a serving VM's stamp first. So it is configured again if the change halts and is reverted.
     """
     tier = facts.machines[steps[0].target].tier
     wanted = get_roles_digest(facts.configurations.get(tier, ""))
@@ -46,7 +46,9 @@ def converge(
         and step not in quarantined
     ]  # fmt: skip
     if not (quarantined or (serving and read_custom(platform).select(platform, tier).names)):
-        return _converge_batch(platform, clients, facts, steps)
+        marks = {step.key: mark_outdated(step).learned for step in serving}  # a VM that is locked stays unmarked
+        results = _converge_batch(platform, clients, facts, steps)
+        return {key: replace(done, learned=marks.get(key, {})) if done.error else done for key, done in results.items()}
     serving.sort(key=lambda one: usage.get(one.target).holds_vip or usage.get(one.target).goes_last)
     others = [step for step in steps if step not in quarantined + serving]
     began = clients.clock.now()

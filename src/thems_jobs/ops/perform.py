@@ -1,6 +1,6 @@
 """Execution of plan steps. A VM's identity is verified again before any irreversible change."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
@@ -10,8 +10,8 @@ from thems_jobs.clients.proxmox import VmConfig
 from thems_jobs.core.config_digest import get_applied_digest, mark_roles_outdated
 from thems_jobs.core.facts import IDLE, INCOMPLETE_LOCKS, SWITCHED_OFF, Facts, Machine, Phase, Stamp
 from thems_jobs.core.job import StepResult
+from thems_jobs.core.machines.drift import build_repaired_options
 from thems_jobs.core.machines.identity import (
-    build_tags,
     choose_vmids,
     find_tier,
     merge_tags,
@@ -39,6 +39,26 @@ HELD_FOR_LOGS = "{} has unshipped logs: it keeps running without traffic until a
 
 def perform(platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts) -> dict[str, StepResult]:
     """Perform a batch of steps with the same action. Return the results, including errors, by step key."""
+    results = _perform_batch(platform, clients, steps, facts)
+    failed = {step.key: facts.machines.get(step.target) for step in steps if results.get(step.key, StepResult()).error}
+    if any(machine and machine.exists for machine in failed.values()):
+        with suppress(ThemsError):  # the steps' own errors say more
+            results |= _explain_migrations(clients, failed, results)
+    return results
+
+
+def _explain_migrations(
+    clients: Clients, failed: Mapping[str, Machine | None], results: Mapping[str, StepResult]
+) -> Iterator[tuple[str, StepResult]]:
+    """Yield the results of the failed steps whose VM is now on another node. They are retried there."""
+    rows = {row.vmid: row for row in clients.proxmox.fetch_resources().vms}
+    for key, machine in failed.items():
+        if machine and machine.exists and (row := rows.get(machine.vmid)) and row.node != machine.node:
+            learned = {**results[key].learned, "node": row.node, "locked": row.lock}
+            yield key, StepResult(Transient(machine.name, f"it was migrated to {row.node}."), learned)
+
+
+def _perform_batch(platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts) -> dict[str, StepResult]:
     action = steps[0].action
     try:
         if action in _RECORDED:
@@ -144,14 +164,28 @@ def _configure(platform: Platform, clients: Clients, facts: Facts, step: Step) -
         "ciuser": platform.ssh.user,
         "ciupgrade": 0,  # packages come from the template, not from the first boot
         "sshkeys": quote(clients.ssh.public_key, safe=""),
-        "tags": ";".join(build_tags(stamp)) if stamp else "thems",
     }
+
+    def write(digest: str, present: Sequence[str]) -> None:
+        tags = ";".join(merge_tags(platform, stamp, present)) if stamp else "thems"
+        clients.proxmox.configure(machine.node, machine.vmid, digest, {**options, "tags": tags})
+
     try:
-        clients.proxmox.configure(machine.node, machine.vmid, machine.digest, options)
+        write(machine.digest, machine.tags)
     except Transient:  # stale digest or lost response: verify the VM and retry once
-        digest = _verify_unlocked(platform, clients, machine).digest
-        clients.proxmox.configure(machine.node, machine.vmid, digest, options)
-    return {"configured": True, "digest": ""}
+        config = _verify_unlocked(platform, clients, machine)
+        write(config.digest, config.tags)
+    return {"configured": True, "digest": "", "nic": options["net0"]}
+
+
+def _set_options(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
+    """Turn on the options of a serving VM that an administrator has turned off."""
+    machine = facts.machines[step.target]
+    config = _verify_unlocked(platform, clients, machine)
+    stamp = read_stamp(config.description)
+    if stamp and (options := build_repaired_options(platform, stamp, config.options, config.tags)):
+        clients.proxmox.configure(machine.node, machine.vmid, config.digest, options)
+    return {"switched_off": (), "digest": ""}
 
 
 def _start(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
@@ -438,6 +472,7 @@ _WITH_MESSAGE: Mapping[Action, Callable[[Platform, Clients, Facts, Step], StepRe
 _SINGLE: Mapping[Action, Effect] = {
     Action.CLONE: _clone,
     Action.SET_HARDWARE: _configure,
+    Action.SET_OPTIONS: _set_options,
     Action.RESET: _reset,
     Action.START: _start,
     Action.ACCEPT_HOST_KEY: _accept_host_key,

@@ -475,6 +475,9 @@ def _summary(platform: Platform, facts: Facts, plan: Plan, shop: Health | None, 
     if drift := find_drift(platform, facts, compute_tier_usages(platform, facts)):
         number = humanize.format_count(len(drift), "difference")
         return make_text(f"{text}; {number} from the declared placement and settings: see above.", "bold yellow")
+    if facts.unreachable_vms:
+        number = humanize.format_count(len(facts.unreachable_vms), "VM")
+        return make_text(f"{text}; {number} could not be read: see above.", "bold yellow")
     if gaps:
         number = humanize.format_count(gaps, "readiness gap")
         return make_text(f"{text}; everything is as declared, with {number}.", "bold yellow")

@@ -94,7 +94,7 @@ def _refusal_before(state: Run, facts: Facts) -> RunResult | None:
         exit_code = ExitCode.DEGRADED if plan.warnings else ExitCode.OK
         return RunResult(
             exit_code,
-            plan.warnings[0] if plan.warnings else plan.finding or "Nothing to do: everything is as declared.",
+            plan.warnings[0] if plan.warnings else plan.finding or "Nothing to do.",
             (),
             False,
         )

@@ -27,6 +27,7 @@ from thems_jobs.clients.jenkins import FILE_CREDENTIAL
 from thems_jobs.clients.job_builder import read_defaults, read_definitions
 from thems_jobs.config.jenkins_files import list_secret_files
 from thems_jobs.config.platform_file import read_platform
+from thems_jobs.config.site_file import locate_secret, read_secret
 from thems_jobs.core.jenkins import job_xml
 from thems_jobs.jobs.jenkins_setup import build_fork_setup
 
@@ -242,6 +243,25 @@ def test_one_command_makes_the_jobs_and_uploads_the_secrets(
     git(directory, "remote", "remove", "origin")
     code, _, printed = sync("plan", "--detailed-exitcode", **variables, **NO_LOGIN)
     assert code == 0, printed
+
+
+def test_a_secret_that_only_the_site_manifest_names_reaches_the_builds(
+    sync: Sync, jenkins: JenkinsServer, directory: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shop, secret = read_platform(directory / "platform.yaml", {}).shop, directory / "secrets" / "smtp.txt"
+    assert shop
+    secret.write_text("s3cr3t\n")
+    Path(shop.manifest).parent.mkdir(exist_ok=True)
+    Path(shop.manifest).write_text(
+        f"title: Shop\ntheme: plain\nthemes: {{plain: }}\nconstants: {{SMTP_PASS: {{file: {secret}}}}}\n"
+    )
+    code, _, printed = sync("apply", "--yes", **NO_LOGIN)
+    assert code == 0, printed
+    ((variable, name),) = re.findall(r"(THEMS_CONSTANT_\w+)=([\w-]+)", jenkins.items["mine/routine"])
+    secret.unlink()  # as on the agent
+    (directory / "bound").write_bytes(jenkins.credentials["mine", name][1])
+    monkeypatch.setenv(variable, str(directory / "bound"))
+    assert read_secret(locate_secret(str(secret), shop.key_file)) == "s3cr3t"
 
 
 def test_approvers_come_from_the_platform_file(sync: Sync, jenkins: JenkinsServer, directory: Path) -> None:

@@ -34,7 +34,7 @@ JOBS = {
     "daily-report": (["DAY", "EVENT"], "H 5 * * *", "PERFORMANCE_OPTIMIZED"),
     "zabbix-sync": ([], "", "PERFORMANCE_OPTIMIZED"),
     "certificate": ([], "H 4 * * *", "PERFORMANCE_OPTIMIZED"),
-    "store-replicate": ([], "", "PERFORMANCE_OPTIMIZED"),
+    "store-replicate": (["MAX_DELETE", "FROM_REPLICA", "DRY_RUN"], "", "PERFORMANCE_OPTIMIZED"),
     "restore-test": ([], "H 6-9 * * 0", "PERFORMANCE_OPTIMIZED"),
     "restore": (["TO", "BEFORE", "BACKUP", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
     "galera-health": ([], "", "PERFORMANCE_OPTIMIZED"),

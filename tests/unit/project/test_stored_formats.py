@@ -21,7 +21,7 @@ from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core import record, replication
 from thems_jobs.core.facts import ImageStamp, Phase, Promotion, Stamp, TemplateStage, format_build
 from thems_jobs.core.jenkins.definitions import MARKER, format_marker
-from thems_jobs.core.machines.identity import build_tags, read_stamp, write_stamp
+from thems_jobs.core.machines.identity import TEMPLATE_TAG, build_tags, read_stamp, write_stamp
 from thems_jobs.core.machines.image import read_image_stamp, write_image_stamp
 from thems_jobs.core.monitoring import hosts, templates
 from thems_jobs.core.outcome import ExitCode, Outcome
@@ -33,7 +33,6 @@ from thems_jobs.core.runs import approval, claims
 from thems_jobs.core.schema.zabbix import derive_secret
 from thems_jobs.core.shop import lockfile
 from thems_jobs.ops.ansible_vars import collect_variables
-from thems_jobs.ops.inventory.templates import TAG
 from thems_jobs.ops.monitoring.logs import build_log_entry
 from thems_vm.system.results import PendingUpgrade
 
@@ -76,7 +75,7 @@ def test_template_stamps_and_tag():
         stamp = ImageStamp("shop", "shop-db", 300, "db", making, "aaa", AT, "local:import/debian.qcow2", promotion)
         assert read_image_stamp(sample) == stamp
         assert write_image_stamp(stamp) == sample
-    assert TAG == "thems-template"
+    assert TEMPLATE_TAG == "thems-template"
 
 
 def test_record():

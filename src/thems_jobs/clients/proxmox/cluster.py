@@ -122,6 +122,12 @@ class Proxmox:
             states = {row["sid"]: expect(row.get("state", "started"), str) for row in expect(rows, list)}
         return states.get(f"vm:{vmid}", "")
 
+    def fetch_backup_jobs(self) -> dict[int, str]:
+        """Return {VMID: job ID} for the VMs that a backup job selects by VMID. See pve-manager's API2/Backup.pm."""
+        with self._reading("cluster/backup") as rows:
+            selected = {expect(row["id"], str): str(row.get("vmid", "")) for row in expect(rows, list)}
+        return {int(vmid): job for job, vmids in selected.items() for vmid in re.findall(r"\d+", vmids)}
+
     def fetch_resources(self, cut: Collection[str] = ()) -> Resources:
         """Return every VM, node and storage that the token may see, in one request.
 

@@ -28,6 +28,7 @@ class VmRow:
     memory_mib: int
     cores: int
     kind: str  # qemu or lxc
+    ha_state: str = ""  # "" if it is no HA resource
 
 
 @dataclass(frozen=True)
@@ -110,6 +111,11 @@ class Task:
     error: str
 
     @property
+    def is_ha_request(self) -> bool:
+        """Whether the task only asked HA to start or stop its VM, which follows 10 to 20 s after the task's end."""
+        return self.kind in ("hastart", "hastop") and not self.error
+
+    @property
     def has_storage_lock_error(self) -> bool:
         """Whether the task failed because another task held the storage's allocation lock."""
         return _STORAGE_LOCKED.search(self.error) is not None
@@ -129,6 +135,7 @@ def parse_vm_row(row: Mapping[str, Any]) -> VmRow:
         memory_mib=int(row.get("maxmem", 0)) >> 20,
         cores=int(row.get("maxcpu", row.get("cpus", 0))),
         kind=row["type"],
+        ha_state=str(row.get("hastate") or ""),
     )
 
 

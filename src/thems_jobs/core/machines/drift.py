@@ -1,24 +1,62 @@
-"""Drift that `provision` does not repair: what administrators can change in Proxmox at the cost of availability."""
+"""What administrators change in Proxmox: drift that costs availability, and additions that a replacement lacks."""
 
 import math
+import re
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
-from thems_jobs.core.facts import Facts, Machine, Phase
+from thems_jobs.core.facts import Facts, Machine, Phase, Stamp
+from thems_jobs.core.machines.identity import build_tags, describe_unreachable_vm, has_notes, merge_tags
 from thems_jobs.core.rules import TierUsages
-from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.schema.platform import Platform, build_hardware_options
 
 # By option of qm.conf(5), which is off unless set: the difference and its consequence.
 SWITCHES = {
     "onboot": "does not start at boot, so it stays down after a reboot of its node",
     "protection": "is not protected, so it can be removed by mistake",
     "agent": "has its guest agent disabled, so its host key cannot be verified",
+    "tags": "lacks one of its tags, so it is misjudged while its node is offline",
 }
+_DEVICE = re.compile(r"(?:scsi|virtio|sata|ide|net)\d+")
 
 
-def list_switched_off(options: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the keys of SWITCHES that are off in a VM's configuration. `agent` is `[enabled=]1[,…]`."""
-    return tuple(key for key in SWITCHES if not {"1", "enabled=1"} & {*options.get(key, "").split(",")})
+def list_switched_off(stamp: Stamp, options: Mapping[str, str], tags: Collection[str]) -> tuple[str, ...]:
+    """Return the keys of SWITCHES that are off in a serving VM's configuration. `agent` is `[enabled=]1[,…]`."""
+    on = {key for key in SWITCHES if {"1", "enabled=1"} & {*options.get(key, "").split(",")}}
+    on |= {"tags"} if {*build_tags(stamp)} <= {*tags} else set()
+    return tuple(key for key in SWITCHES if key not in on and stamp.phase is Phase.SERVING)
+
+
+def build_repaired_options(
+    platform: Platform, stamp: Stamp, options: Mapping[str, str], tags: Collection[str]
+) -> dict[str, str | int]:
+    """Return the options that turn on what is off. Other tags and the guest agent's other properties stay."""
+    agent = [part for part in options.get("agent", "").split(",") if "=" in part and not part.startswith("enabled=")]
+    values = {"agent": ",".join(("enabled=1", *agent)), "tags": ";".join(merge_tags(platform, stamp, tags))}
+    return {key: values.get(key, 1) for key in list_switched_off(stamp, options, tags)}
+
+
+def list_additions(
+    platform: Platform, stamp: Stamp, options: Mapping[str, str], tags: Collection[str], *, is_ha_resource: bool
+) -> tuple[str, ...]:
+    """Return what a new VM would lack of a VM with these options; see qm.conf(5)."""
+    devices = [key for key in options if _DEVICE.fullmatch(key) and "media=cdrom" not in options[key]]
+    has_firewall = _parse_nic(options.get("net0", ""))["firewall"] == "1"
+    found = {
+        "HA resource": is_ha_resource,
+        "NIC firewall": has_firewall and not platform.tiers[stamp.tier].network.firewall,
+        **{f"NIC {key}": key != "net0" for key in devices if key.startswith("net")},
+        **{f"disk {key}": key not in ("scsi0", "virtio0") for key in devices if not key.startswith("net")},
+        "snapshots": "parent" in options,
+        **{f"tag {tag}": tag not in build_tags(stamp) for tag in merge_tags(platform, stamp, tags)},
+        "Notes": has_notes(options.get("description", "")),
+    }
+    return tuple(name for name, is_there in found.items() if is_there)
+
+
+def list_differences(platform: Platform, facts: Facts, usages: TierUsages) -> list[str]:
+    """Return why a platform without remaining steps is still not known to be as declared; [] if it is."""
+    return [*find_drift(platform, facts, usages).values(), *map(describe_unreachable_vm, facts.unreachable_vms)]
 
 
 def find_drift(platform: Platform, facts: Facts, usages: TierUsages) -> dict[str, str]:
@@ -26,7 +64,8 @@ def find_drift(platform: Platform, facts: Facts, usages: TierUsages) -> dict[str
     found = dict[str, str]()
     for tier in platform.tiers:
         serving = [machine for machine in facts.list_machines(tier) if machine.phase is Phase.SERVING]
-        found |= _check_placement(platform, tier, serving, usages[tier].majority or 1)
+        needed = usages[tier].majority or (len(serving) // 2 + 1 if usages[tier].joins else 1)
+        found |= _check_placement(platform, tier, serving, needed)
         for machine in serving:
             found |= _check_settings(platform, machine)
     return found
@@ -44,7 +83,18 @@ def _check_placement(platform: Platform, tier: str, serving: list[Machine], need
 def _check_settings(platform: Platform, machine: Machine) -> Iterator[tuple[str, str]]:
     name, tier = machine.name, platform.tiers[machine.tier]
     for key in machine.switched_off:
-        yield f"{name} {key}", f"{name} {SWITCHES[key]}. On {machine.node}, run qm set {machine.vmid} --{key} 1"
+        yield f"{name} {key}", f"{name} {SWITCHES[key]}. Run thems-jobs provision"
+    nic, wanted = _parse_nic(machine.nic), _parse_nic(str(build_hardware_options(tier)["net0"]))
+    if machine.nic and (keys := [key for key in wanted if nic[key] != wanted[key] != ""]):
+        found = ", ".join(f"{key}={nic[key] or 0} instead of {wanted[key]}" for key in keys)
+        yield f"{name} NIC", f"{name} has a NIC with {found}. Run thems-jobs provision --replace {name}"
     if machine.memory_mib and (machine.memory_mib < tier.memory_mib or machine.cores < tier.cores):
         found = f"{machine.memory_mib} of {tier.memory_mib} MiB and {machine.cores} of {tier.cores} cores"
         yield f"{name} size", f"{name} has only {found}. Run thems-jobs provision --replace {name}"
+
+
+def _parse_nic(text: str) -> dict[str, str]:
+    """Return the properties of `net0` that a tier declares. `firewall` is "" if it is off: anyone may turn it on."""
+    found = dict(part.partition("=")[::2] for part in text.split(","))
+    firewall = "1" if found.get("firewall") == "1" else ""
+    return {"bridge": found.get("bridge", "none"), "tag": found.get("tag", "none"), "firewall": firewall}

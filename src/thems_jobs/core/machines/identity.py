@@ -12,6 +12,7 @@ from thems_jobs.core.plan import Step
 from thems_jobs.core.schema.platform import Platform, Tier, get_vmid_range, list_addresses, list_vips
 
 HEADING = "Made by thems-jobs; changed through Jenkins only."
+TEMPLATE_TAG = "thems-template"  # on every template that thems-jobs builds
 NO_STAMP = "it has no thems-jobs stamp"
 
 
@@ -127,6 +128,11 @@ def write_stamp(stamp: Stamp, description: str = "") -> str:
     return notes.write_block(description, HEADING, _is_stamp, json.dumps(data, sort_keys=True))
 
 
+def has_notes(description: str) -> bool:
+    """Return whether a managed VM's description has more than its stamp, which takes two lines."""
+    return len(description.strip().splitlines()) > len((HEADING, "stamp"))
+
+
 def _is_stamp(data: Mapping[str, Any], _is_alone: bool) -> bool:
     return {"platform", "machine", "vmid"} <= data.keys()
 
@@ -150,7 +156,7 @@ def build_tags(stamp: Stamp) -> tuple[str, ...]:
 
 def merge_tags(platform: Platform, stamp: Stamp, present: Collection[str]) -> tuple[str, ...]:
     """Return a VM's tags for a new stamp. Those that an administrator has added stay."""
-    return tuple(sorted({*present} - {*list_all_tags(platform)} | {*build_tags(stamp)}))
+    return tuple(sorted({*present} - {TEMPLATE_TAG, *list_all_tags(platform)} | {*build_tags(stamp)}))
 
 
 def list_all_tags(platform: Platform) -> tuple[str, ...]:

@@ -296,6 +296,8 @@ def _plan_leaving(
     changes = (Change("remove", machine.name, machine.node, reason),)
     if _has_fixed_members(platform, machine.tier):
         changes = (Change("rebuild", machine.name, machine.node, "it is destroyed, then cloned with its IP address"),)
+    if machine.additions:
+        changes = (replace(changes[0], why=f"{changes[0].why}; it loses its {', '.join(machine.additions)}"),)
     if is_tier_short and counts and machine.phase is not Phase.DRAINING:
         return PlanFragment(changes=changes)
     return PlanFragment(steps, tuple(ordering.order_removal(steps, first if counts else frozenset())), changes)

@@ -32,6 +32,7 @@ NOT_ASKED = "not checked since it became reachable again"
 _LEARNED: Mapping[Action, Mapping[str, object]] = {
     Action.SET_HARDWARE: {"configured": True},
     Action.START: {"running": True, "power": "", "ssh_open": False, "joining": False, "hung": False},
+    Action.SET_OPTIONS: {"switched_off": ()},
     Action.RESET: {"power": "stopping", "hung": False, "reset": True},
     Action.STOP: {"power": "stopping"},
     Action.SWITCH_OFF: {"power": "stopping"},

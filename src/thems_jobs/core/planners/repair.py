@@ -7,7 +7,7 @@ from itertools import combinations
 from thems_jobs.core.facts import Facts, Phase
 from thems_jobs.core.machines.hung import can_power_cycle, needs_repair
 from thems_jobs.core.machines.identity import find_tier
-from thems_jobs.core.plan import Action, Plan, Refusal, Step, merge_changes
+from thems_jobs.core.plan import Action, Change, Plan, Refusal, Step, merge_changes
 from thems_jobs.core.roles import registry
 from thems_jobs.core.schema.platform import Platform
 
@@ -26,6 +26,16 @@ def select_replaced(platform: Platform, facts: Facts, targets: Mapping[str, int]
             has_begun = len(machines) > target or any(machine.phase is not Phase.SERVING for machine in machines)
             replaced |= hung if has_begun or not plan({tier: target}, hung).refusals else set()
     return frozenset(replaced)
+
+
+def add_option_repairs(facts: Facts, tiers: Collection[str], plan: Plan) -> Plan:
+    """Return the plan with a step for each VM whose options are off, once it has no other step and no lock."""
+    busy = {step.target for step in plan.steps}
+    found = [vm for tier in tiers for vm in facts.list_machines(tier) if vm.switched_off and vm.name not in busy]
+    found = [vm for vm in found if vm.phase is Phase.SERVING and not vm.locked]
+    changes = [Change("repair", vm.name, vm.node, f"to turn on {', '.join(vm.switched_off)}") for vm in found]
+    steps = [Step(Action.SET_OPTIONS, vm.name) for vm in found]
+    return replace(plan, steps=(*plan.steps, *steps), changes=merge_changes(plan.changes, changes)) if found else plan
 
 
 def ungate_repairs(

@@ -120,6 +120,8 @@ class Network:
     """VLAN tag, 1 to 4094. If omitted, traffic is untagged."""
     zone: str | None = None
     """SDN zone, if `bridge` is a VNet."""
+    firewall: bool = False
+    """Whether the NICs of new VMs get Proxmox's `firewall` flag."""
     __pydantic_config__ = STRICT
 
 
@@ -459,7 +461,6 @@ def build_address_options(network: Network, address: str) -> dict[str, str | int
 def build_hardware_options(tier: Tier) -> dict[str, str | int]:
     """Return the hardware of the tier's VMs and templates as Proxmox options; see qm.conf(5)."""
     network = tier.network
-    tag = f",tag={network.vlan}" if network.vlan else ""
-    return {
-        "cores": tier.cores, "cpu": tier.cpu, "memory": tier.memory_mib, "net0": f"virtio,bridge={network.bridge}{tag}"
-    }  # fmt: skip
+    nic = f"virtio,bridge={network.bridge}" + (f",tag={network.vlan}" if network.vlan else "")
+    nic += ",firewall=1" if network.firewall else ""
+    return {"cores": tier.cores, "cpu": tier.cpu, "memory": tier.memory_mib, "net0": nic}

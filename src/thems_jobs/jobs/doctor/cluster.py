@@ -7,7 +7,7 @@ from thems_jobs.clients.proxmox import Proxmox, Resources, VmRow
 from thems_jobs.core.checks import Check, describe_error, report_unknown, run_guarded
 from thems_jobs.core.facts import NodeDegradation
 from thems_jobs.core.machines import privileges
-from thems_jobs.core.machines.identity import find_tier, is_declared, list_all_tags
+from thems_jobs.core.machines.identity import TEMPLATE_TAG, find_tier, is_declared, list_all_tags
 from thems_jobs.core.machines.sizing import is_thick
 from thems_jobs.core.record import DAMAGED
 from thems_jobs.core.schema.platform import Platform
@@ -15,7 +15,6 @@ from thems_jobs.errors import Refused
 from thems_jobs.ops.init.steps import describe_moved_record
 from thems_jobs.ops.inventory.ownership import IDLE_TAGS
 from thems_jobs.ops.inventory.storages import list_unreported, query_unreported
-from thems_jobs.ops.inventory.templates import TAG
 
 EXPLAIN_NODE = "thems-jobs explain node-offline"
 
@@ -137,7 +136,7 @@ def check_networks(view: View) -> Iterator[Check]:
 
 def check_tags(view: View) -> Iterator[Check]:
     """Check that the required tags are not restricted to administrators."""
-    wanted = (*list_all_tags(view.platform), TAG)
+    wanted = (*list_all_tags(view.platform), TEMPLATE_TAG)
     refused = ", ".join(sorted(view.proxmox.find_restricted_tags(wanted)))
     yield Check(
         "tags", not refused, f"Only administrators may set {refused}." if refused else "The token may set them.",

@@ -1,6 +1,6 @@
 """The checks of the platform's images, templates and VMs, and of the room for them."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
@@ -8,7 +8,7 @@ from pathlib import Path
 from thems_jobs.clients.proxmox import VmRow
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.core.checks import Check, report_next_step, report_unknown
-from thems_jobs.core.facts import UnmanagedVm
+from thems_jobs.core.facts import Machine, UnmanagedVm
 from thems_jobs.core.humanize import format_count, format_mib
 from thems_jobs.core.machines.identity import (
     format_destroy_command,
@@ -29,7 +29,7 @@ from thems_jobs.core.schema.platform import Tier, list_addresses, list_vips
 from thems_jobs.jobs.doctor.cluster import EXPLAIN_NODE, View
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.inventory.addresses import find_build_address, find_declared_addresses
-from thems_jobs.ops.inventory.ownership import classify_vms
+from thems_jobs.ops.inventory.ownership import add_backup_jobs, classify_vms
 from thems_jobs.ops.inventory.storages import list_unreported
 from thems_jobs.ops.inventory.templates import find_image_nodes, find_images, list_template_stamp_warnings
 
@@ -131,7 +131,7 @@ def check_unmanaged_vms(view: View) -> Iterator[Check]:
     """
     unmanaged = [vm for vm in view.resources.vms if _is_unmanaged(view, vm)]
     half_cloned = [vm for vm in unmanaged if _is_half_cloned(view, vm)]
-    unstamped = _find_unstamped_vms(view)
+    machines, unstamped = _classify_vms(view)
     in_the_way: list[VmRow | UnmanagedVm] = [vm for vm in unmanaged if vm not in half_cloned]
     in_the_way += [vm for vm in unstamped if not vm.remedy]
     named = ", ".join(f"{vm.vmid} ({vm.name or 'no name'}, pool {vm.pool or 'none'})" for vm in in_the_way)
@@ -150,13 +150,22 @@ def check_unmanaged_vms(view: View) -> Iterator[Check]:
         measured = f"Clone tasks died and left {', '.join(f'VM {vm.vmid} on {vm.node}' for vm in dead)}."
         remedy = f"As root, on the node of each: {'; '.join(format_destroy_command(vm.vmid) for vm in dead)}"
         yield Check("failed clones", False, measured, "none: they cannot resume", remedy, needed=False)
+    yield from _check_additions(add_backup_jobs(machines, view.proxmox.fetch_backup_jobs()).values())
 
 
-def _find_unstamped_vms(view: View) -> list[UnmanagedVm]:
-    """Return the VMs with the platform's pool and names that its jobs do not accept, because of their stamps."""
+def _check_additions(machines: Iterable[Machine]) -> Iterator[Check]:
+    """Warn of what administrators have added to VMs, because each OS upgrade replaces most of them."""
+    if losses := [f"{vm.name} loses its {', '.join(vm.additions)}" for vm in machines if vm.additions and not vm.idle]:
+        remedy = "Select VMs for backups by pool, and declare network.firewall. See: thems-jobs explain vm-drift"
+        measured = f"If it is replaced, {'; '.join(losses)}."
+        yield Check("additions to VMs", False, measured, "none that matter", remedy, needed=False)
+
+
+def _classify_vms(view: View) -> tuple[dict[str, Machine], list[UnmanagedVm]]:
+    """Return the VMs with the platform's pool and names: the managed ones, and those without a valid stamp."""
     rows = [vm for vm in (*view.list_vms(), *view.list_vms(idle=True)) if vm.kind == "qemu" and not vm.template]
     configs = {vm: view.proxmox.fetch_config(vm.node, vm.vmid) for vm in rows}
-    return classify_vms(view.platform, Record(), configs)[1]
+    return classify_vms(view.platform, Record(), configs)[:2]
 
 
 def _is_half_cloned(view: View, vm: VmRow) -> bool:

@@ -55,10 +55,16 @@ class Cluster:
         }
         self._ha_file = state_dir / "ha.json"
         self.ha: dict[str, dict[str, str]] = read_json(self._ha_file, {})  # by resource id, such as vm:100
+        self._backup_file = state_dir / "backup-jobs.json"
+        self.backup_jobs: list[dict[str, str]] = read_json(self._backup_file, [])
 
     def save_storages(self) -> None:
         """Save `contents` and `downloads` after a change."""
         write_json(self._storages_file, {"contents": self.contents, "downloads": list(self.downloads)})
+
+    def save_backup_jobs(self, jobs: list[dict[str, str]]) -> None:
+        self.backup_jobs = jobs
+        write_json(self._backup_file, jobs)
 
     def change_ha(self, sid: str, entry: dict[str, str] | None) -> None:
         """Save an HA resource, or remove it if `entry` is None."""

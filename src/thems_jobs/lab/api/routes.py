@@ -6,6 +6,7 @@ from typing import Any
 from thems_jobs.lab.api import (
     access_calls,
     agent,
+    backup_jobs,
     cloudinit,
     ha,
     node_calls,
@@ -57,6 +58,8 @@ ROUTES: dict[tuple[str, str], Callable[[Call], Any]] = {
     ("GET", "/cluster/resources"): node_calls.list_resources,
     ("GET", "/cluster/options"): node_calls.get_cluster_options,
     ("GET", "/cluster/nextid"): node_calls.get_next_id,
+    ("GET", "/cluster/backup"): backup_jobs.list_jobs,
+    ("POST", "/cluster/backup"): backup_jobs.add_job,
     ("GET", "/cluster/ha/resources"): ha.list_resources,
     ("POST", "/cluster/ha/resources"): ha.add_resource,
     ("GET", "/cluster/ha/status/current"): ha.get_current_status,

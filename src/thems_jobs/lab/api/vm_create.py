@@ -4,6 +4,7 @@ import time
 import uuid
 from collections.abc import Collection
 
+from thems_jobs.lab.api.backup_jobs import purge_vm
 from thems_jobs.lab.api.cluster import Call, Cluster
 from thems_jobs.lab.api.configs import Values, Vm
 from thems_jobs.lab.api.drives import check_storages
@@ -141,6 +142,8 @@ def destroy_vm(call: Call) -> str:
                 task.warn(problem)
             cluster.access.remove_vm(vmid)
             cluster.change_ha(f"vm:{vmid}", None)
+            if call.params.get("purge"):
+                purge_vm(cluster, vmid)
             cluster.configs.remove(vmid)
             cluster.stats.drop_vm(vmid)
 

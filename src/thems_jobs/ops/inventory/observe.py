@@ -37,6 +37,7 @@ from thems_jobs.ops.inventory.ownership import (
     CLONE_LOST,
     FAILED_CLONE,
     OLD_DUPLICATE,
+    add_backup_jobs,
     build_reserved_machine,
     classify_vms,
     compute_other_usage,
@@ -116,6 +117,8 @@ def _observe_all(
     rows, unreachable = select_candidate_rows(platform, resources, known)
     same = _unchanged(platform, before, rows) if before else {}
     machines, unmanaged, orphaned = _read_vms(platform, clients, drop_unreachable(known, unreachable), rows, same)
+    if before is None and roles is None:
+        machines = add_backup_jobs(machines, proxmox.fetch_backup_jobs())
     templates = _templates(platform, clients, resources, before, promoted)
     facts = Facts(
         at=clients.clock.now(),
@@ -323,6 +326,8 @@ def _follow_tasks(platform: Platform, clients: Clients, facts: Facts, scope: Ref
         task = _task_of(clients, tasks, machine)
         if task and task.ended_at is None:
             continue
+        if task and task.is_ha_request and clients.proxmox.is_running(machine.node, machine.vmid):
+            continue
         resources = resources or clients.proxmox.fetch_resources()
         error = task.error if task else _explain_lost_clone(platform, facts, machine, tasks.values())
         after = _after_task(platform, clients, facts, machine, error, resources)
@@ -432,7 +437,7 @@ def _follow_starts(platform: Platform, clients: Clients, facts: Facts, scope: Re
                 machines[machine.name] = after
             else:
                 del machines[machine.name]
-        elif not task or task.ended_at is not None:  # the VM list lags: trust "running", but verify "stopped"
+        elif not task or (task.ended_at is not None and not task.is_ha_request):  # the VM list lags: verify "stopped"
             running = clients.proxmox.is_running(machine.node, machine.vmid)
             machines[machine.name] = machine.updated(power="", task="", running=running)
     return replace(facts, machines=machines, listed_at=facts.at)
@@ -444,8 +449,9 @@ def _follow_locks(clients: Clients, facts: Facts, scope: RefreshScope) -> Facts:
     occupied = [machine for name in waited if (machine := facts.machines.get(name)) and machine.is_locked_by_proxmox]
     if not occupied or facts.at - facts.locks_at < TASKS_IDLE_POLL_S:
         return facts
-    locks = {row.vmid: row.lock for row in clients.proxmox.fetch_resources().vms}
-    now = {machine.name: replace(machine, locked=locks.get(machine.vmid, "")) for machine in occupied}
+    rows = {row.vmid: row for row in clients.proxmox.fetch_resources().vms}
+    now = {vm.name: replace(vm, locked="") for vm in occupied}
+    now |= {vm.name: replace(vm, locked=row.lock, node=row.node) for vm in occupied if (row := rows.get(vm.vmid))}
     return replace(facts, machines={**facts.machines, **now}, locks_at=facts.at)
 
 

@@ -5,9 +5,10 @@ from dataclasses import replace
 
 from thems_jobs.clients.proxmox import Resources, VmConfig, VmRow
 from thems_jobs.core.facts import IDLE, SWITCHED_OFF, Machine, Node, Phase, Stamp, Unknown, UnmanagedVm
-from thems_jobs.core.machines.drift import list_switched_off
+from thems_jobs.core.machines.drift import list_additions, list_switched_off
 from thems_jobs.core.machines.identity import (
     NO_STAMP,
+    TEMPLATE_TAG,
     build_tags,
     diagnose_stamp,
     find_tier,
@@ -21,7 +22,6 @@ from thems_jobs.core.machines.image import is_image
 from thems_jobs.core.record import Record
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.ops.inventory.ssh_keys import get_authorized_key
-from thems_jobs.ops.inventory.templates import TAG
 
 CLONE_LOST = "its task died and left it locked"
 # Causes of orphaned VMs; each completes "left by …".
@@ -53,7 +53,7 @@ def select_candidate_rows(
         UnmanagedVm(r.vmid, r.name or reserved.get(r.vmid, ""), r.pool, f"node {r.node} {node_problems[r.node]}",
                     r.node, kept=not IDLE_TAGS.isdisjoint(r.tags))
         for r in rows
-        if r.node in node_problems and TAG not in r.tags
+        if r.node in node_problems and TEMPLATE_TAG not in r.tags
     ]  # fmt: skip
     return [row for row in rows if row.node not in node_problems], unreachable
 
@@ -150,6 +150,13 @@ def split_duplicates(
     return machines, duplicates, old
 
 
+def add_backup_jobs(machines: Mapping[str, Machine], jobs: Mapping[int, str]) -> dict[str, Machine]:
+    """Return the VMs, with the backup job that selects one by its VMID among its additions."""
+    selected = {name: f"place in the backup job {jobs[vm.vmid]}" for name, vm in machines.items() if vm.vmid in jobs}
+    changed = {n: replace(machines[n], additions=(job, *machines[n].additions)) for n, job in selected.items()}
+    return {**machines, **changed}
+
+
 def is_switched_off(platform: Platform, vm: VmRow) -> bool:
     """Return whether a VM is a retained or standby VM of the platform, and is stopped."""
     is_idle = any(f"phase-{phase}" in vm.tags for phase in SWITCHED_OFF)
@@ -190,7 +197,7 @@ def _build_machine(platform: Platform, row: VmRow, config: VmConfig) -> Machine:
     """Convert a managed VM's row and configuration to a Machine."""
     stamp = read_stamp(config.description)
     assert stamp is not None  # noqa: S101 - `ownership_problem` requires a stamp
-    configured = set(build_tags(stamp)) <= set(config.tags)
+    configured = stamp.phase is Phase.SERVING or set(build_tags(stamp)) <= set(config.tags)
     return Machine(
         name=config.name,
         tier=stamp.tier,
@@ -203,7 +210,10 @@ def _build_machine(platform: Platform, row: VmRow, config: VmConfig) -> Machine:
         configured=configured,
         memory_mib=config.memory_mib if configured else 0,
         cores=config.cores if configured else 0,
-        switched_off=list_switched_off(config.options) if stamp.phase is Phase.SERVING else (),
+        tags=config.tags,
+        nic=config.options.get("net0", ""),
+        switched_off=list_switched_off(stamp, config.options, config.tags),
+        additions=list_additions(platform, stamp, config.options, config.tags, is_ha_resource=bool(row.ha_state)),
         locked=config.lock,
         running=row.status == "running",
         host_key=stamp.host_key,

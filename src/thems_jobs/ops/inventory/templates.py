@@ -7,11 +7,10 @@ from typing import Any
 
 from thems_jobs.clients.proxmox import Proxmox, Resources, VmConfig, VmRow
 from thems_jobs.core.facts import ImageStamp, Machine, Phase, Promotion, TemplateImage, format_build
-from thems_jobs.core.machines.identity import read_stamp
+from thems_jobs.core.machines.identity import TEMPLATE_TAG, read_stamp
 from thems_jobs.core.machines.image import is_image, read_image_stamp, select_newest_builds, templates_to_keep
 from thems_jobs.core.schema.platform import Platform
 
-TAG = "thems-template"  # on every template that thems-jobs builds
 # Captures a template's VMID in its volume's name, and in those of most linked clones. Proxmox renames a template's
 # volume to this only if the storage has linked clones.
 BASE = re.compile(r"\bbase-(\d+)-disk-")
@@ -54,7 +53,7 @@ def list_template_stamp_warnings(platform: Platform, resources: Resources, proxm
     tiers, warnings = {tier.template.name: name for name, tier in platform.tiers.items()}, list[str]()
     online = {node.name for node in resources.nodes.values() if node.online}
     for row in resources.vms:
-        if row.pool == platform.proxmox.pool and row.name in tiers and TAG in row.tags and row.node in online:
+        if row.pool == platform.proxmox.pool and row.name in tiers and TEMPLATE_TAG in row.tags and row.node in online:
             config = proxmox.fetch_config(row.node, row.vmid)
             if config and config.is_template and read_image_stamp(config.description) is None:
                 warnings.append(
@@ -129,7 +128,7 @@ def find_old_templates(
     managed = [
         (found.stamp, found) for found in images
         if found.stamp and found.config.is_template and found.stamp.tier == tier
-        and TAG in found.config.tags and not found.config.protection
+        and TEMPLATE_TAG in found.config.tags and not found.config.protection
     ]  # fmt: skip
     promoted = {template.built_at for template in _templates(images) if template.promotion is Promotion.DONE}
     counted = promoted & {stamp.built_at for stamp, _ in managed}
