@@ -1,6 +1,7 @@
 - job:
     name: "{jenkins-folder}/store-replicate"
     defaults: pipeline
+    concurrent: true # a repair must not wait for a run that loops
     jenkinsfile: store-replicate.Jenkinsfile
     display-name: Replicate object storage
     description: >-

@@ -23,7 +23,6 @@ Defined in git: jobs/store-replicate.yaml. Changes made here show up as drift in
   <disabled>false</disabled>
   <displayName>Replicate object storage</displayName>
   <properties>
-    <org.jenkinsci.plugins.workflow.job.properties.DisableConcurrentBuildsJobProperty/>
     <jenkins.model.BuildDiscarderProperty>
       <strategy class="hudson.tasks.LogRotator">
         <daysToKeep>14</daysToKeep>

@@ -8,10 +8,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import yaml
 
 from tests.support.custom_examples import write_custom
 from tests.support.lab_suggestions import copy_all
+from thems_jobs.config.platform_file import read_platform
+from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.first_day import ANSWERS
+from thems_jobs.lab.layout import LabLayout
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -50,6 +54,25 @@ def test_an_event_is_planned_applied_and_reported_without_real_vms(lab: Path, tm
     assert "These VMs are simulated." in (tmp_path / "report.html").read_text()
     copy_all(run(lab, "lab"), POWERLESS)
     assert "everything is as declared" in " ".join(run(lab, "status").split())
+    replace_an_administrator_s_vm(lab)
+
+
+def replace_an_administrator_s_vm(lab: Path) -> None:
+    """Add a VM to HA and to a backup job, and declare the NICs' firewall flag. Then replace the VM."""
+    root = RootClient(LabLayout(lab), read_platform(lab / "platform.yaml", {}).proxmox.endpoints[0])
+    (vm,) = (row for row in root.call("GET", "/cluster/resources") if row.get("name") == "pretend-web-1")
+    root.call("POST", "/cluster/ha/resources", sid=f"vm:{vm['vmid']}")
+    root.call("POST", "/cluster/backup", id="nightly", schedule="21:00", vmid=f"100,{vm['vmid']}")
+    lost = "loses its place in the backup job nightly, HA resource"
+    assert f"pretend-web-1 {lost}" in json.dumps(json.loads(run(lab, "doctor", "--json")))
+    platform = yaml.safe_load((lab / "platform.yaml").read_text())
+    platform["tiers"]["web"]["network"]["firewall"] = True
+    (lab / "platform.yaml").write_text(yaml.safe_dump(platform))
+    report = json.loads(run(lab, "provision", "--replace", "pretend-web-1", "--yes", "--json"))
+    assert lost in json.dumps(report["plan"]["changes"])
+    assert "pretend-web-2 has a NIC with firewall=0 instead of 1" in report["message"]
+    assert "pretend-web-5" not in report["message"]
+    assert [job["vmid"] for job in root.call("GET", "/cluster/backup")] == ["100"]
 
 
 @pytest.mark.nightly

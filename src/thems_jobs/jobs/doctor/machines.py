@@ -1,13 +1,13 @@
 """The checks of the platform's images, templates and VMs, and of the room for them."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 
 from thems_jobs.clients.proxmox import VmRow
 from thems_jobs.clients.ssh import Ssh
-from thems_jobs.core.checks import Check, report_next_step, report_unknown
+from thems_jobs.core.checks import Check, report_next_step, report_unknown, run_guarded
 from thems_jobs.core.facts import Machine, UnmanagedVm
 from thems_jobs.core.humanize import format_count, format_mib
 from thems_jobs.core.machines.identity import (
@@ -150,11 +150,12 @@ def check_unmanaged_vms(view: View) -> Iterator[Check]:
         measured = f"Clone tasks died and left {', '.join(f'VM {vm.vmid} on {vm.node}' for vm in dead)}."
         remedy = f"As root, on the node of each: {'; '.join(format_destroy_command(vm.vmid) for vm in dead)}"
         yield Check("failed clones", False, measured, "none: they cannot resume", remedy, needed=False)
-    yield from _check_additions(add_backup_jobs(machines, view.proxmox.fetch_backup_jobs()).values())
+    yield from run_guarded("additions to VMs", lambda: _check_additions(view, machines), needed=False)
 
 
-def _check_additions(machines: Iterable[Machine]) -> Iterator[Check]:
+def _check_additions(view: View, managed: Mapping[str, Machine]) -> Iterator[Check]:
     """Warn of what administrators have added to VMs, because each OS upgrade replaces most of them."""
+    machines = add_backup_jobs(managed, view.proxmox.fetch_backup_jobs()).values()
     if losses := [f"{vm.name} loses its {', '.join(vm.additions)}" for vm in machines if vm.additions and not vm.idle]:
         remedy = "Select VMs for backups by pool, and declare network.firewall. See: thems-jobs explain vm-drift"
         measured = f"If it is replaced, {'; '.join(losses)}."

@@ -117,19 +117,16 @@ def _observe_all(
     rows, unreachable = select_candidate_rows(platform, resources, known)
     same = _unchanged(platform, before, rows) if before else {}
     machines, unmanaged, orphaned = _read_vms(platform, clients, drop_unreachable(known, unreachable), rows, same)
-    if before is None and roles is None:
-        machines = add_backup_jobs(machines, proxmox.fetch_backup_jobs())
-    templates = _templates(platform, clients, resources, before, promoted)
     facts = Facts(
         at=clients.clock.now(),
         record=known,
-        machines=machines,
+        machines=add_backup_jobs(machines, _read_backup_jobs(clients) if before is None and roles is None else {}),
         unmanaged_vms=tuple(unmanaged),
         unreachable_vms=mark_running(platform, unreachable, list_responding(before.taken_addresses) if before else ()),
         orphaned_vms=tuple(orphaned),
         nodes=compute_other_usage(resources, machines.values()),
         storages=resources.storages,
-        **templates,
+        **_templates(platform, clients, resources, before, promoted),
         taken_vmids=_taken_vmids(resources, known),
         taken_addresses=before.taken_addresses if before else {},
         quorate=quorate,
@@ -171,6 +168,14 @@ def _read_history(clients: Clients, before: Facts | None) -> Mapping[str, Any]:
     if before:
         return {"history": before.history, "task_durations": before.task_durations}
     return read_task_history(clients)
+
+
+def _read_backup_jobs(clients: Clients) -> Mapping[int, str]:
+    """Return {VMID: backup job}. Only the plan's text needs it, so a failure stops no run."""
+    try:
+        return clients.proxmox.fetch_backup_jobs()
+    except ThemsError:  # doctor reports it
+        return {}
 
 
 def _read_token_expiry(clients: Clients) -> float:

@@ -13,8 +13,9 @@ from tests.support.sample_platforms import AT, make_platform, serving, sound_fac
 from thems_jobs.core.certificate import Certificate
 from thems_jobs.core.config_digest import mark_roles_outdated
 from thems_jobs.core.edges.edges import Edge, EdgeFacts
-from thems_jobs.core.facts import EXPIRY_UNKNOWN, Facts, Machine, TemplateImage, Unknown, UnmanagedVm
-from thems_jobs.core.machines.drift import list_switched_off
+from thems_jobs.core.facts import EXPIRY_UNKNOWN, Facts, Machine, Phase, Stamp, TemplateImage, Unknown, UnmanagedVm
+from thems_jobs.core.machines.drift import find_drift, list_switched_off
+from thems_jobs.core.machines.identity import build_tags
 from thems_jobs.core.monitoring.findings import ExtraStatus, list_findings
 from thems_jobs.core.monitoring.problems import (
     PROBLEMS,
@@ -34,6 +35,7 @@ from thems_jobs.core.planners.health import check_platform_health
 from thems_jobs.core.roles.balancer import BalancerFacts
 from thems_jobs.core.roles.database.facts import DatabaseFacts
 from thems_jobs.core.roles.store import StoreFacts
+from thems_jobs.core.rules import TierUsage
 from thems_jobs.core.schema.platform import AcmeConfig, Https, Platform
 from thems_jobs.core.shop.backlog import Backlog, QueuedEmails, StuckPayments
 from thems_jobs.jobs.zabbix_sync import parse_shop_activity
@@ -274,6 +276,7 @@ def test_only_a_long_maintenance_is_a_problem() -> None:
         ({"node": "pve1"}, "tier lb placement", "if pve1 fails, the tier lb is down"),
         ({"switched_off": ("onboot",)}, "shop-lb-2 onboot", "stays down after a reboot"),
         ({"memory_mib": 16, "cores": 1}, "shop-lb-2 size", "has only 16 of"),
+        ({"nic": "virtio=BC:24:11:00:00:01,bridge=dmz,tag=7"}, "shop-lb-2 NIC", "tag=7 instead of none"),
     ],
 )
 def test_drift_is_reported_until_it_is_repaired(changes: dict[str, Any], subject: str, words: str) -> None:
@@ -296,4 +299,14 @@ def test_a_single_node_is_no_drift() -> None:
     ("agent", "is_on"), [("1", True), ("fstrim_cloned_disks=1,enabled=1", True), ("0,type=isa", False)]
 )
 def test_the_guest_agent_is_read_in_both_notations(agent: str, is_on: bool) -> None:
-    assert list_switched_off({"onboot": "1", "protection": "1", "agent": agent}) == (() if is_on else ("agent",))
+    stamp, options = Stamp("shop", "shop-lb-1", 1, "lb", Phase.SERVING), {"onboot": "1", "protection": "1"}
+    assert list_switched_off(stamp, {**options, "agent": agent}, build_tags(stamp)) == (() if is_on else ("agent",))
+
+
+def test_a_clustered_tier_needs_its_majority_on_the_other_nodes() -> None:
+    facts = with_machine(sound_facts(PLATFORM, lb=3), "shop-lb-3", node="pve3")
+    facts = with_machine(facts, "shop-lb-2", node=facts.machines["shop-lb-1"].node)
+    platform = replace(PLATFORM, proxmox=replace(PLATFORM.proxmox, nodes=("pve1", "pve2", "pve3")))
+    for joins in (False, True):
+        usages = {tier: TierUsage(joins=joins) for tier in platform.tiers}
+        assert ("tier lb placement" in find_drift(platform, facts, usages)) is joins
