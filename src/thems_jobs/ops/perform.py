@@ -1,5 +1,6 @@
 """Execution of plan steps. A VM's identity is verified again before any irreversible change."""
 
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -34,26 +35,28 @@ from thems_jobs.ops.roles.registry import get_effects
 from thems_jobs.ops.roles.vrrp import check_failover
 
 TEMPORARY_STOP_S = 1.0  # until a temporary VM is powered off: it has nothing to save
+NOT_ON_NODE = re.compile(r"(VM \d+|\.conf') does not exist")  # our message, and Proxmox's
 HELD_FOR_LOGS = "{} has unshipped logs: it keeps running without traffic until a later run finds them shipped."
 
 
 def perform(platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts) -> dict[str, StepResult]:
     """Perform a batch of steps with the same action. Return the results, including errors, by step key."""
     results = _perform_batch(platform, clients, steps, facts)
-    failed = {step.key: facts.machines.get(step.target) for step in steps if results.get(step.key, StepResult()).error}
-    if any(machine and machine.exists for machine in failed.values()):
+    errors = {key: done.error.detail for key, done in results.items() if done.error}
+    missed = [step for step in steps if NOT_ON_NODE.search(errors.get(step.key, "")) and step.target in facts.machines]
+    if missed:
         with suppress(ThemsError):  # the steps' own errors say more
-            results |= _explain_migrations(clients, failed, results)
+            results |= _explain_migrations(clients, {step.key: facts.machines[step.target] for step in missed}, results)
     return results
 
 
 def _explain_migrations(
-    clients: Clients, failed: Mapping[str, Machine | None], results: Mapping[str, StepResult]
+    clients: Clients, failed: Mapping[str, Machine], results: Mapping[str, StepResult]
 ) -> Iterator[tuple[str, StepResult]]:
     """Yield the results of the failed steps whose VM is now on another node. They are retried there."""
     rows = {row.vmid: row for row in clients.proxmox.fetch_resources().vms}
     for key, machine in failed.items():
-        if machine and machine.exists and (row := rows.get(machine.vmid)) and row.node != machine.node:
+        if machine.exists and (row := rows.get(machine.vmid)) and row.node != machine.node:
             learned = {**results[key].learned, "node": row.node, "locked": row.lock}
             yield key, StepResult(Transient(machine.name, f"it was migrated to {row.node}."), learned)
 
