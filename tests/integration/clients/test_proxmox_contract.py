@@ -51,6 +51,7 @@ USES: dict[str, tuple[str, Callable[[Proxmox], object]]] = {
     "list_bridges": ("GET nodes/*/network?type", lambda p: p.list_bridges("pve1", vnets=False)),
     "find_restricted_tags": ("GET cluster/options", lambda p: p.find_restricted_tags(["thems"])),
     "is_quorate": ("GET cluster/status", Proxmox.is_quorate),
+    "fetch_backup_jobs": ("GET cluster/backup", Proxmox.fetch_backup_jobs),
     "fetch_ha_state": ("GET cluster/ha/resources", lambda p: p.fetch_ha_state(RECORD)),
     "fetch_resources": ("GET cluster/resources", Proxmox.fetch_resources),
     "fetch_storage": (

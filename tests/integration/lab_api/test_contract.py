@@ -21,7 +21,7 @@ from thems_jobs.lab.hypervisor import FakeHypervisor
 
 # No command makes these calls, and the lab rejects them.
 NOT_SERVED = {
-    "GET cluster/backup", "GET cluster/config/join", "GET cluster/firewall/options", "GET cluster/ha/rules",
+    "GET cluster/config/join", "GET cluster/firewall/options", "GET cluster/ha/rules",
     "GET cluster/sdn/zones", "GET nodes/*/time",
 }  # fmt: skip
 # Fields that are not compared, with all that is below them. The jobs make none of these calls.
