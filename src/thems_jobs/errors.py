@@ -92,6 +92,10 @@ class LeaseLost(StepFailed):
         super().__init__(subject, detail, remedy, reference="lease-lost")
 
 
+class VmNotFound(StepFailed):
+    """A VM is not on the node that was asked: it was migrated or destroyed. The step is retried."""
+
+
 class Transient(ThemsError):
     """A failure that may clear after a new observation. The runner limits the retries."""
 
@@ -100,7 +104,7 @@ class Transient(ThemsError):
 
 
 class VmLocked(Transient):
-    """Proxmox has locked the VM, for example for a backup. The plan waits until the lock is released."""
+    """Proxmox has locked the VM, for example for a backup. The run waits until the lock is released."""
 
     def __init__(self, machine: str, lock: str) -> None:
         super().__init__(machine, f"Proxmox has locked it ({lock}).", "The run waits for the lock to be released.")

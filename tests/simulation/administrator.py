@@ -10,14 +10,18 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from tests.simulation.schedules import Broken, Schedule, Wish, choose_wish, draw_schedule, provision_wish
+from tests.simulation.session import Faults, Session
 from tests.simulation.world import Vm
 from thems_jobs.core.machines.identity import build_tags, read_stamp
 from thems_jobs.core.outcome import ExitCode, Outcome
+from thems_jobs.output.status import render_summary
+from thems_jobs.run.runner import preview
 
 TAG, NOTE = "cost-centre-4711", "Ticket 4711"
 WORKING_S, LONGEST_LOCK_S = 240.0, 600.0
 # The remedy of these refusals is to run the same command again: the VMs to remove are now others.
 REPEATED = ("plan-changed",)
+INTERRUPTED = ("converge-failed", "unreachable")  # likewise, after the VM was shut down in the middle of a step
 
 
 @dataclass
@@ -27,6 +31,7 @@ class Administrator:
     schedule: Schedule
     chance: random.Random
     additions: list[tuple[Vm, str, Callable[[], bool]]] = field(default_factory=list)  # with a check that it is there
+    has_stopped_a_vm: bool = False
 
     def tag(self, vm: Vm) -> None:
         vm.tags = tuple(sorted({*vm.tags, TAG}))
@@ -80,9 +85,33 @@ class Administrator:
             seconds = self.chance.uniform(5, 120) if vm.running else self.chance.uniform(0.5, 2)
             self.schedule.world.lock(vm, "migrate", seconds, self.chance.choice(others))
 
+    def clone(self, vm: Vm) -> None:
+        """The copy has the next free VMID, and the source's Notes and tags. It stays off."""
+        world = self.schedule.world
+        vmid, pool = max(5000, *world.vms) + 1, self.chance.choice((vm.pool, "other"))
+        world.vms[vmid] = Vm(vmid, f"Copy-of-VM-{vm.name}", vm.node, pool, vm.description, vm.tags, dict(vm.options))
+        self.schedule.monitor.foreign[vmid] = world.vms[vmid].state()
+
+    def shut_down(self, vm: Vm) -> None:
+        """Only a serving web server, and only one: the shop is meant to survive that."""
+        world, web = self.schedule.world, self.schedule.in_use("web")
+        if vm in web and vm.protection and not vm.ha and all(world.up(one) for one in web):
+            self.schedule.monitor.expect_less()
+            world.power(vm, False)
+            self.has_stopped_a_vm = True
+            for balancer in self.schedule.in_use("balancer"):
+                balancer.leaves.pop(vm.name, None)
+
+    def reboot(self, vm: Vm) -> None:
+        if vm.running:
+            self.shut_down(vm)
+            if not vm.running:
+                self.schedule.world.power(vm, True)
+
     def _act(self) -> None:
         world = self.schedule.world
         busy = {task.vmid for task in world.tasks.values() if task.ended_at is None}
+        busy |= self.schedule.monitor.foreign.keys()
         free = [vm for vm in world.vms.values() if vm.pool and not (vm.lock or vm.ha_request or vm.vmid in busy)]
         if not free:
             return
@@ -92,7 +121,8 @@ class Administrator:
         self.schedule.trace(f"{world.now():.1f} the administrator: {action} {vm.name}")
 
 
-ACTIONS = (*(name for name in vars(Administrator) if not name.startswith("_")), "migrate", "migrate", "add_to_ha")
+METHODS = [name for name, value in vars(Administrator).items() if callable(value) and not name.startswith("_")]
+ACTIONS = (*METHODS, "migrate", "migrate", "add_to_ha")
 
 
 def play_administrator(seed: int, trace: Callable[[str], None] = lambda _line: None) -> None:
@@ -102,26 +132,41 @@ def play_administrator(seed: int, trace: Callable[[str], None] = lambda _line: N
     for _ in range(administrator.chance.randint(1, 20)):
         schedule.clock.later(max(0.0, administrator.chance.uniform(-WORKING_S / 3, WORKING_S)), administrator._act)
     schedule.clock.pass_by(0.01)
-    _finish(schedule, wish)
+    _finish(schedule, wish, lambda: administrator.has_stopped_a_vm)
     schedule.clock.pass_by(WORKING_S + LONGEST_LOCK_S)
+    _check_verdict(schedule, _read_status(schedule))
     outcome = _finish(schedule, provision_wish(schedule.platform))
     schedule.assert_converged(wish)
     for vm, what, is_there in administrator.additions:
         if not is_there():
             raise Broken(f"the administrator's {what} of {vm.name} is erased")
-    for message in (outcome.message, _finish(schedule, provision_wish(schedule.platform)).message):
-        if "as declared" in message and (differences := _list_differences(schedule)):
-            raise Broken(f"{message} But: {differences}")
+    again = _finish(schedule, provision_wish(schedule.platform))
+    for message in (outcome.message, again.message, _read_status(schedule)):
+        _check_verdict(schedule, message)
 
 
-def _finish(schedule: Schedule, wish: Wish) -> Outcome:
+def _read_status(schedule: Schedule) -> str:
+    """Return the last line of `status`."""
+    platform = schedule.platform
+    session = Session(schedule.world, schedule.chance, Faults(), lambda: None, schedule.late, schedule.clock.stop)
+    plan, facts = preview(provision_wish(platform).job(platform, schedule.connect(session, schedule.clock)))
+    return render_summary(platform, facts, plan, None, 0).plain
+
+
+def _check_verdict(schedule: Schedule, message: str) -> None:
+    if "as declared" in message and (differences := _list_differences(schedule)):
+        raise Broken(f"{message} But: {differences}")
+
+
+def _finish(schedule: Schedule, wish: Wish, is_interrupted: Callable[[], bool] = lambda: False) -> Outcome:
     """Run a command, which must succeed. It is repeated only if it says so."""
     for _ in range(3):
         outcome = schedule.run(wish)
         assert outcome
         if outcome.exit is ExitCode.OK:
             return outcome
-        if not outcome.refusals or any(refusal.reference not in REPEATED for refusal in outcome.refusals):
+        repeated = REPEATED + (INTERRUPTED if is_interrupted() else ())
+        if not outcome.refusals or any(refusal.reference not in repeated for refusal in outcome.refusals):
             break
     raise Broken(f"{outcome.message} {[refusal.reference for refusal in outcome.refusals]}")
 
@@ -136,6 +181,8 @@ def _list_differences(schedule: Schedule) -> list[str]:
             is_on = vm.protection and vm.options["onboot"] == "1" and vm.options["agent"] != "0"
             if not (is_on and stamp and {*build_tags(stamp)} <= {*vm.tags}):
                 found.append(f"{vm.name} has {vm.options} and {vm.tags}")
+            if not vm.running:
+                found.append(f"{vm.name} is off")
             if int(vm.options["memory"]) < tier.memory_mib:
                 found.append(f"{vm.name} is too small")
         most = max(Counter(vm.node for vm in vms).values())

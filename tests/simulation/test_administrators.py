@@ -1,14 +1,17 @@
 """Other people, and Proxmox itself, work on the platform's VMs too."""
 
+import random
+
 import pytest
 
-from tests.simulation.schedules import ROLES, provision_wish, scale_wish
+from tests.simulation.schedules import ROLES, Schedule, Wish, make_platform, provision_wish, scale_wish
 from tests.simulation.session import Faults
 from tests.simulation.simulate import play
 from tests.simulation.test_os_upgrade import begin, done
-from tests.support.sampling import WHOLE
-from thems_jobs.core.outcome import ExitCode
-from thems_jobs.jobs import scale
+from tests.simulation.world import Vm
+from tests.support.sampling import WHOLE, seed
+from thems_jobs.core.outcome import ExitCode, Outcome
+from thems_jobs.jobs import os_rollback, scale
 
 
 def test_an_administrator_s_tags_outlast_each_phase() -> None:
@@ -26,21 +29,62 @@ def test_scaling_waits_for_the_backup_of_the_record_vm(share: float, code: ExitC
     platform, world = schedule.platform, schedule.world
     world.back_up(world.vms[platform.proxmox.record_vmid], share * platform.timeouts.proxmox_backup_s)
     count = len(schedule.in_use("web")) + 1
-    gala = scale.Parameters({"web": count}, schedule.clock.now() + 86400, "gala", by="anna")
-    outcome = schedule.run(scale_wish(platform, gala))
-    assert outcome
+    outcome = scale_for_gala(schedule)
     assert outcome.exit is code, outcome.message
     assert len(schedule.in_use("web")) == count - (code is not ExitCode.OK)
 
 
 @pytest.mark.timeout(0)
 def test_each_run_finishes_and_erases_nothing_while_an_administrator_works() -> None:
-    assert play(0, 400 if WHOLE else 10, administrator=True)[1] == []
+    assert play(seed(), 400 if WHOLE else 10, administrator=True)[1] == []
 
 
-@pytest.mark.xfail(strict=True, reason="a step that changes a template's stamp does not wait for its backup")
+def scale_for_gala(schedule: Schedule) -> Outcome:
+    gala = scale.Parameters({"web": len(schedule.in_use("web")) + 1}, schedule.clock.now() + 86400, "gala", by="anna")
+    outcome = schedule.run(scale_wish(schedule.platform, gala))
+    assert outcome
+    return outcome
+
+
+@pytest.mark.parametrize(("share", "code"), [(0.5, ExitCode.OK), (2, ExitCode.HALTED)])
+def test_scaling_waits_for_the_backup_of_a_template(share: float, code: ExitCode) -> None:
+    schedule = begin()
+    for vm in schedule.world.vms.values():
+        if vm.template:
+            schedule.world.back_up(vm, share * schedule.platform.timeouts.proxmox_backup_s)
+    outcome = scale_for_gala(schedule)
+    assert outcome.exit is code, outcome.message
+    assert [step.outcome for step in outcome.steps if step.action == "clone"] == ["ok" if share < 1 else "failed"]
+
+
+def test_scaling_follows_a_template_that_is_migrated() -> None:
+    schedule = Schedule(make_platform(random.Random(5)), random.Random(0))  # with several nodes
+    schedule.furnish(schedule.platform.tiers["web"].baseline, 2)
+    for vm in schedule.world.vms.values():
+        if vm.template:
+            schedule.world.lock(vm, "migrate", 60, next(n for n in schedule.platform.proxmox.nodes if n != vm.node))
+    assert scale_for_gala(schedule).exit is ExitCode.OK
+
+
+@pytest.mark.parametrize(("running", "code"), [(False, ExitCode.OK), (True, ExitCode.REFUSED)])
+def test_a_clone_in_the_pool_blocks_scaling_only_while_it_runs(running: bool, code: ExitCode) -> None:
+    schedule = begin()
+    vm = schedule.in_use("web")[0]
+    clone = Vm(5000, f"Copy-of-VM-{vm.name}", vm.node, vm.pool, vm.description, vm.tags, running=running)
+    schedule.world.vms[clone.vmid], schedule.monitor.foreign[clone.vmid] = clone, clone.state()
+    assert scale_for_gala(schedule).exit is code
+
+
 def test_a_rollback_waits_for_the_backup_of_a_template() -> None:
-    assert play(482, 1, administrator=True)[1] == []
+    schedule = begin()
+    back = Wish("os-rollback", lambda site, clients: os_rollback.job(site, os_rollback.Parameters(), clients), ())
+    done(schedule)
+    for vm in schedule.world.vms.values():
+        if vm.template:
+            schedule.world.back_up(vm, 600)
+    outcome = schedule.run(back)
+    assert outcome
+    assert (outcome.exit, outcome.steps[0].action) == (ExitCode.OK, "revert-template")
 
 
 def test_a_replacement_names_what_it_lacks_and_waits_for_ha() -> None:

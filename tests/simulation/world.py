@@ -22,7 +22,7 @@ from thems_jobs.core.record import Record
 from thems_jobs.core.roles.database.facts import Backup
 from thems_jobs.core.roles.database.galera import SYNCED
 from thems_jobs.core.schema.platform import Platform
-from thems_jobs.errors import Refused, StepFailed, Transient, Unreachable, VmLocked
+from thems_jobs.errors import Refused, StepFailed, Transient, Unreachable, VmLocked, VmNotFound
 
 T = TypeVar("T")
 DEAD_LOCK_S = 120.0  # a storage lock outlives a dead worker by this time
@@ -215,7 +215,7 @@ class World:
         if vm is None or vm.pool != self.platform.proxmox.pool:
             raise Refused("privilege-missing", path, f"Permission check failed (/vms/{vmid}).", "Run doctor.")
         if vm.node != node:
-            raise StepFailed(path, NOT_THERE.format(node=node, vmid=vmid))
+            raise VmNotFound(path, NOT_THERE.format(node=node, vmid=vmid))
         if node in self.offline or self.half.get(node) is NodeDegradation.SILENT:
             raise Transient(path, f"no answer from {node}. The change may have been applied anyway.")
         if self.half.get(node) is NodeDegradation.CUT and not to_read:
@@ -360,8 +360,11 @@ class Cluster:
         world = self.world
         assert not full, "the simulated storage has linked clones"
         assert world.has_shared_storage or target_node == template.node, "local storage cannot clone to another node"
-        if template.vmid not in world.vms or template.node in world.offline:
-            raise StepFailed("clone", NOT_THERE.format(node=template.node, vmid=template.vmid))
+        source = world.vms.get(template.vmid)
+        if source is None or source.node != template.node or template.node in world.offline:
+            raise VmNotFound("clone", NOT_THERE.format(node=template.node, vmid=template.vmid))
+        if source.lock:  # qemu-server 9.2.6: `clone_vm` checks the source's lock, which vzdump also sets on templates
+            raise VmLocked(f"VM {template.vmid}", source.lock)
         if world.luck(world.odds.id_race) and vmid not in world.vms:
             world.take_id(vmid)
         taken = f"unable to create VM {vmid}: config file already exists"
@@ -369,7 +372,6 @@ class Cluster:
             if world.chance.random() < 0.5:
                 raise StepFailed("clone", taken, "The next attempt uses another VMID.", "vmid-taken")
             return world.task(template.node, "qmclone", vmid, 0.2, lambda: taken)
-        source = world.vms[template.vmid]
         vm = world.vms[vmid] = Vm(
             vmid, "", template.node, "", HALF_CLONED, lock="clone", created_at=world.now(), changed_at=world.now()
         )
@@ -406,7 +408,7 @@ class Cluster:
     ) -> None:
         vm = self.world.ours(node, vmid)
         if vm.lock:
-            raise Transient(f"VM {vmid}", f"VM is locked ({vm.lock}).")
+            raise VmLocked(f"VM {vmid}", vm.lock)
         if digest != vm.digest:
             raise Transient(
                 f"VM {vmid}", "detected modified configuration - file changed by other user? checksum mismatch"
@@ -552,7 +554,7 @@ class Machines:
                 continue
             if weight == 0 and vm.table.get(key, (to, 0))[1] > 0:
                 stays = float("inf") if world.luck(world.odds.never_drains) else world.chance.uniform(0, 8)
-                vm.leaves[key] = world.now() + stays
+                vm.leaves[key] = world.now() + (stays if world.at(to.partition(":")[0]) else 0)
             vm.table[key] = (to, weight)
         world.changed()
         return self.generation(vm)

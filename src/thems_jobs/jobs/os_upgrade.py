@@ -18,7 +18,7 @@ from thems_jobs.core.runs.events import Event
 from thems_jobs.core.schema.edges import EDGE
 from thems_jobs.core.schema.platform import ConfigError, Platform
 from thems_jobs.core.times import format_time
-from thems_jobs.errors import IdentityMismatch, ThemsError
+from thems_jobs.errors import IdentityMismatch, ThemsError, VmNotFound
 from thems_jobs.ops import canary, edges
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.inventory.observe import observe
@@ -233,8 +233,10 @@ def _write_promotion(platform: Platform, clients: Clients, facts: Facts, step: S
     templates = {t.vmid: t for known in facts.templates.values() for t in known if t.name == name}
     for template in templates.values():
         config = clients.proxmox.fetch_config(template.node, template.vmid)
-        stamp = read_image_stamp(config.description) if config else None
-        if config is None or stamp is None or (stamp.vmid, stamp.built_at) != (template.vmid, template.built_at):
+        if config is None:
+            raise VmNotFound(name, f"VM {template.vmid} is not on {template.node}.")
+        stamp = read_image_stamp(config.description)
+        if stamp is None or (stamp.vmid, stamp.built_at) != (template.vmid, template.built_at):
             raise IdentityMismatch(name, f"VM {template.vmid} is not the expected template.", "It was not modified.")
         if stamp.promotion in CLONED and stamp.promotion is not promotion:
             text = write_image_stamp(replace(stamp, promotion=promotion), config.description)

@@ -1,9 +1,9 @@
 """Execution of plan steps. A VM's identity is verified again before any irreversible change."""
 
-import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any
 from urllib.parse import quote
 
@@ -26,39 +26,31 @@ from thems_jobs.core.record import Intent, Record
 from thems_jobs.core.roles import registry
 from thems_jobs.core.rules import FULL_WEIGHT
 from thems_jobs.core.schema.platform import Platform, build_address_options, build_hardware_options
-from thems_jobs.errors import IdentityMismatch, LeaseLost, StepFailed, ThemsError, Transient, Unreachable, VmLocked
+from thems_jobs.errors import (
+    IdentityMismatch,
+    LeaseLost,
+    StepFailed,
+    ThemsError,
+    Transient,
+    Unreachable,
+    VmLocked,
+    VmNotFound,
+)
 from thems_jobs.ops import failover, packages
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.converge import converge
 from thems_jobs.ops.effects import Effect, Effects
+from thems_jobs.ops.migrations import call_on_current_node, follow_migrated_vms
 from thems_jobs.ops.roles.registry import get_effects
 from thems_jobs.ops.roles.vrrp import check_failover
 
 TEMPORARY_STOP_S = 1.0  # until a temporary VM is powered off: it has nothing to save
-NOT_ON_NODE = re.compile(r"(VM \d+|\.conf') does not exist")  # our message, and Proxmox's
 HELD_FOR_LOGS = "{} has unshipped logs: it keeps running without traffic until a later run finds them shipped."
 
 
 def perform(platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts) -> dict[str, StepResult]:
     """Perform a batch of steps with the same action. Return the results, including errors, by step key."""
-    results = _perform_batch(platform, clients, steps, facts)
-    errors = {key: done.error.detail for key, done in results.items() if done.error}
-    missed = [step for step in steps if NOT_ON_NODE.search(errors.get(step.key, "")) and step.target in facts.machines]
-    if missed:
-        with suppress(ThemsError):  # the steps' own errors say more
-            results |= _explain_migrations(clients, {step.key: facts.machines[step.target] for step in missed}, results)
-    return results
-
-
-def _explain_migrations(
-    clients: Clients, failed: Mapping[str, Machine], results: Mapping[str, StepResult]
-) -> Iterator[tuple[str, StepResult]]:
-    """Yield the results of the failed steps whose VM is now on another node. They are retried there."""
-    rows = {row.vmid: row for row in clients.proxmox.fetch_resources().vms}
-    for key, machine in failed.items():
-        if machine.exists and (row := rows.get(machine.vmid)) and row.node != machine.node:
-            learned = {**results[key].learned, "node": row.node, "locked": row.lock}
-            yield key, StepResult(Transient(machine.name, f"it was migrated to {row.node}."), learned)
+    return follow_migrated_vms(clients, steps, facts, _perform_batch(platform, clients, steps, facts))
 
 
 def _perform_batch(platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts) -> dict[str, StepResult]:
@@ -75,11 +67,13 @@ def _perform_batch(platform: Platform, clients: Clients, steps: Sequence[Step], 
             for step in steps
         }
     except ThemsError as error:
-        return {step.key: _failed(error) for step in steps}
+        return {step.key: _failed(step, error) for step in steps}
 
 
-def _failed(error: ThemsError) -> StepResult:
-    return StepResult(error, {"locked": error.lock} if isinstance(error, VmLocked) else {})
+def _failed(step: Step, error: ThemsError) -> StepResult:
+    """Return a step's failure. The plan waits for a lock on the step's own VM, and the runner for any other."""
+    is_own = error.subject == step.target
+    return StepResult(error, {"locked": error.lock} if isinstance(error, VmLocked) and is_own else {})
 
 
 def guard_by_lease(facts: Facts, change: Callable[[Record], Record]) -> Callable[[Record], Record]:
@@ -140,11 +134,12 @@ def _clone(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Ma
         platform.name, machine.name, machine.vmid, machine.tier, Phase.BUILDING, image=template.build, since=facts.at,
         temporary=step.note == TEMPORARY,
     )  # fmt: skip
+    clone = partial(
+        clients.proxmox.clone, vmid=machine.vmid, name=machine.name, pool=platform.proxmox.pool,
+        description=write_stamp(stamp), target_node=step.node, full=not template.can_link,
+    )  # fmt: skip
     try:
-        task = clients.proxmox.clone(
-            template, vmid=machine.vmid, name=machine.name, pool=platform.proxmox.pool,
-            description=write_stamp(stamp), target_node=step.node, full=not template.can_link,
-        )  # fmt: skip
+        task = call_on_current_node(clients, template, clone)
     except StepFailed as error:
         if error.reference != "vmid-taken":
             raise
@@ -245,9 +240,7 @@ def _destroy(platform: Platform, clients: Clients, facts: Facts, step: Step) -> 
     dying["rebuilding"] = cannot_start(machine)
     try:
         config = _verify_unlocked(platform, clients, machine)
-    except VmLocked:
-        raise
-    except Transient:  # it no longer exists: the response to an earlier attempt was lost
+    except VmNotFound:  # the response to an earlier attempt was lost
         return dying
     stamp = read_stamp(config.description)
     if stamp is None or stamp.phase is Phase.SERVING or config.protection:
@@ -299,7 +292,7 @@ def _verify_identity(platform: Platform, clients: Clients, machine: Machine) -> 
     """Return a VM's current configuration. Raise IdentityMismatch if its VMID now belongs to a different VM."""
     config = clients.proxmox.fetch_config(machine.node, machine.vmid)
     if config is None:
-        raise Transient(machine.name, f"VM {machine.vmid} does not exist.")
+        raise VmNotFound(machine.name, f"VM {machine.vmid} does not exist.")
     reason = ownership_problem(
         platform, machine.vmid, config.name, platform.proxmox.pool, read_stamp(config.description)
     )
@@ -365,7 +358,7 @@ def _each(facts: Facts, steps: Sequence[Step], effect: Callable[[Machine], Mappi
         try:
             results[step.key] = StepResult(learned=effect(facts.machines[step.target]))
         except ThemsError as error:
-            results[step.key] = _failed(error)
+            results[step.key] = _failed(step, error)
     return results
 
 

@@ -15,7 +15,7 @@ from thems_jobs.core.config_digest import has_old_secrets
 from thems_jobs.core.edges.edges import EdgeFacts, describe_edge_state
 from thems_jobs.core.facts import BackendList, Facts, Machine, Unknown
 from thems_jobs.core.machines.capacity import compute_targets, count_serving, describe_problem
-from thems_jobs.core.machines.drift import find_drift
+from thems_jobs.core.machines.drift import find_drift, list_differences
 from thems_jobs.core.machines.expiry import expiry_warnings
 from thems_jobs.core.machines.identity import describe_orphaned_vm, describe_unreachable_vm, format_destroy_command
 from thems_jobs.core.machines.idle import compute_retention_end
@@ -259,7 +259,7 @@ def render_status(
         for vm in facts.orphaned_vms
     ]
     parts += [make_text(line, "yellow") for line in describe_gaps(readiness)]
-    parts += [Text(), _summary(platform, facts, plan, shop, len(list_gaps(readiness)))]
+    parts += [Text(), render_summary(platform, facts, plan, shop, len(list_gaps(readiness)))]
     return Group(*parts)
 
 
@@ -454,7 +454,8 @@ def _record_lines(platform: Platform, facts: Facts) -> list[Text]:
     return lines
 
 
-def _summary(platform: Platform, facts: Facts, plan: Plan, shop: Health | None, gaps: int) -> Text:
+def render_summary(platform: Platform, facts: Facts, plan: Plan, shop: Health | None, gaps: int) -> Text:
+    """Return the last line of `status`. `plan` is that of `provision`; `gaps` counts the readiness gaps."""
     wanted = compute_targets(platform, facts)
     serving = {name: count_serving(platform, facts, name) for name in platform.tiers}
     tiers = [f"{name} {serving[name]} of {target} serving" for name, target in wanted.items()]
@@ -472,12 +473,12 @@ def _summary(platform: Platform, facts: Facts, plan: Plan, shop: Health | None, 
         number = humanize.format_count(len(plan.steps), "step")
         advice = "a run is in progress." if facts.active_lease else "thems-jobs provision --dry-run"
         return make_text(f"{text}; {number} from its declared state: {advice}", "bold yellow")
-    if drift := find_drift(platform, facts, compute_tier_usages(platform, facts)):
-        number = humanize.format_count(len(drift), "difference")
-        return make_text(f"{text}; {number} from the declared placement and settings: see above.", "bold yellow")
     if facts.unreachable_vms:
         number = humanize.format_count(len(facts.unreachable_vms), "VM")
         return make_text(f"{text}; {number} could not be read: see above.", "bold yellow")
+    if differences := list_differences(platform, facts, compute_tier_usages(platform, facts)):
+        number = humanize.format_count(len(differences), "difference")
+        return make_text(f"{text}; {number} from the declared placement and settings: see above.", "bold yellow")
     if gaps:
         number = humanize.format_count(gaps, "readiness gap")
         return make_text(f"{text}; everything is as declared, with {number}.", "bold yellow")

@@ -14,12 +14,13 @@ from thems_jobs.core.outcome import StepRun
 from thems_jobs.core.plan import Action, Plan, Step, estimate_step_s, get_timeout_reference
 from thems_jobs.core.record import Approval, Lease
 from thems_jobs.core.runs.retry import can_retry_step
-from thems_jobs.errors import StepFailed, ThemsError
+from thems_jobs.errors import StepFailed, ThemsError, VmLocked
 from thems_jobs.run.lease import HeldLease
 
 T = TypeVar("T")
 ATTEMPTS = 5  # for a step that can be retried; see core/runs/retry.py
 BACKOFF_S = 1.0  # before the second attempt, then doubled
+LOCK_POLL_S = 10.0  # between attempts of a step that a Proxmox lock blocks
 
 
 @dataclass(frozen=True)
@@ -97,6 +98,8 @@ class Run:
             raise self.lease.lost
 
     def begin(self, step: Step) -> None:
+        if step.key in self.runs:  # it has waited for a Proxmox lock
+            return
         seconds, assumed = estimate_step_s(step, self.measured)
         attempt = self.attempts.get(step.key, 0) + 1
         run = StepRun(
@@ -128,13 +131,31 @@ class Run:
             self.ended.append(replace(run, message=done.message, screenshots=done.screenshots))
             self.on_step(self.ended[-1])
 
+    def _await_unlock(self, step: Step, done: StepResult) -> bool:
+        """Keep a step open while a lock that its plan does not know blocks it, such as a template's during a backup.
+
+        Return False if no such lock blocks it, or if `timeouts.proxmox_backup_s` has passed.
+        """
+        run, now = self.runs.get(step.key), self.clock.now()
+        if run is None or not isinstance(done.error, VmLocked) or "locked" in done.learned:
+            return False
+        if now - run.started_at > self.job.platform.timeouts.proxmox_backup_s:
+            self.attempts[step.key] = ATTEMPTS
+            return False
+        self.not_before[step.key] = now + LOCK_POLL_S
+        if run.detail != (detail := f"waiting for {done.error.subject}: {done.error.detail}"):
+            self.runs[step.key] = replace(run, detail=detail)
+            self.on_step(self.runs[step.key])
+        return True
+
     def collect_finished(self) -> list[tuple[Step, StepResult]]:
         """Record the steps that have ended since the last call, and return them with their results."""
         results = []
         for call in [call for call in self.calls if call.done()]:
             for step in self.calls.pop(call):
                 done = call.result().get(step.key) or StepResult()
-                self.end(step, done, "aborted" if done.is_untried else "")
+                if not self._await_unlock(step, done):
+                    self.end(step, done, "aborted" if done.is_untried else "")
                 self.warnings += [warning for warning in done.warnings if warning not in self.warnings]
                 results.append((step, done))
         return results

@@ -18,7 +18,16 @@ from thems_jobs.core.facts import Storage, TemplateImage
 from thems_jobs.core.machines.disk_usage import DiskSample
 from thems_jobs.core.record import Record
 from thems_jobs.core.schema.platform import ProxmoxConfig
-from thems_jobs.errors import Refused, StepFailed, Transient, Unreachable, VmLocked, expect, parsing_response
+from thems_jobs.errors import (
+    Refused,
+    StepFailed,
+    Transient,
+    Unreachable,
+    VmLocked,
+    VmNotFound,
+    expect,
+    parsing_response,
+)
 
 SYSTEM = "Proxmox API"
 
@@ -30,7 +39,6 @@ NODE_S = 3.0  # for a node to list its VMs, which normally takes milliseconds
 STORAGE_S = 5.0  # for a node to report one storage
 UNREACHABLE_CACHE_S = 30.0  # before an unresponsive node is queried again
 
-_GONE = re.compile(r"Configuration file '[^']*' does not exist|unable to find configuration file for VM")
 _NO_AGENT = re.compile(r"guest agent|VM \d+ is not running")
 _NO_FILE = re.compile(r"No such file or directory")
 
@@ -248,26 +256,27 @@ class Proxmox:
 
     def fetch_config(self, node: str, vmid: int) -> VmConfig | None:
         """Return a VM's configuration, including pending changes, or None if the VM is not on that node."""
-        with _ignoring(_GONE), self._reading(f"nodes/{node}/qemu/{vmid}/config") as row:
+        with suppress(VmNotFound), self._reading(f"nodes/{node}/qemu/{vmid}/config") as row:
             return responses.parse_vm_config(row)
         return None
 
     def is_running(self, node: str, vmid: int) -> bool:
         """Return whether a VM is running; False if it does not exist."""
-        with _ignoring(_GONE), self._reading(f"nodes/{node}/qemu/{vmid}/status/current") as row:
+        with suppress(VmNotFound), self._reading(f"nodes/{node}/qemu/{vmid}/status/current") as row:
             return expect(row["status"], str) == "running"
         return False
 
     def fetch_uptime_s(self, node: str, vmid: int) -> int:
         """Return the seconds since a VM was powered on; 0 if it is stopped or does not exist."""
-        with _ignoring(_GONE), self._reading(f"nodes/{node}/qemu/{vmid}/status/current") as row:
+        with suppress(VmNotFound), self._reading(f"nodes/{node}/qemu/{vmid}/status/current") as row:
             return expect(row["uptime"], int)
         return 0
 
     def read_guest_file(self, node: str, vmid: int, path: str) -> str | None:
         """Read a file through the guest agent. Return None if the agent is not running or the file is missing."""
         with (
-            _ignoring(_NO_AGENT, _NO_FILE, _GONE),
+            suppress(VmNotFound),
+            _ignoring(_NO_AGENT, _NO_FILE),
             self._reading(f"nodes/{node}/qemu/{vmid}/agent/file-read", file=path) as row,
         ):
             return expect(row["content"], str)
@@ -414,7 +423,5 @@ class Proxmox:
             if self.fetch_config(node, vmid) is None:
                 return ""
             raise
-        except StepFailed as error:
-            if _GONE.search(error.detail):
-                return ""
-            raise
+        except VmNotFound:
+            return ""

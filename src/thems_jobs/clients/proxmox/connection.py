@@ -30,7 +30,7 @@ from tenacity import (
 from thems_jobs.config.secret_files import read_token
 from thems_jobs.core.machines.privileges import no_expiry_command
 from thems_jobs.core.schema.platform import ProxmoxConfig
-from thems_jobs.errors import Refused, StepFailed, ThemsError, Transient, Unreachable
+from thems_jobs.errors import Refused, StepFailed, ThemsError, Transient, Unreachable, VmLocked, VmNotFound
 from thems_jobs.tls import TlsAdapter, create_context
 
 # Retry policy for reads. Each attempt tries every endpoint; no attempt starts after timeout_s.
@@ -41,9 +41,9 @@ CONNECT_S = 5.0  # to open a connection, TLS included; a cluster on the same sit
 CONNECTIONS = 16  # per endpoint; pveproxy and pvedaemon have three workers each, so more would only queue there
 
 # Proxmox reports nearly every error as HTTP 500 with a message. These are the messages that are handled.
-_TRANSIENT = re.compile(
-    r"got timeout|got lock (request )?timeout|checksum mismatch|VM is locked|cluster not ready|can't lock file"
-)
+_TRANSIENT = re.compile(r"got timeout|got lock (request )?timeout|checksum mismatch|cluster not ready|can't lock file")
+_LOCKED = re.compile(r"VM is locked \(([\w-]+)\)")
+_NOT_FOUND = re.compile(r"Configuration file '[^']*' does not exist|unable to find configuration file for VM")
 _TAKEN = re.compile(r"config file already exists|already exists on node|failed: File exists")
 
 
@@ -217,6 +217,10 @@ class Connection:
             return _LostError(f"{endpoint} got no response for {path}: {text or code}.")
         if _TAKEN.search(text):
             return StepFailed(path, f"{text}.", "The next attempt uses another VMID.", "vmid-taken")
+        if locked := _LOCKED.search(text):
+            return VmLocked(path, locked[1])
+        if _NOT_FOUND.search(text):
+            return VmNotFound(path, f"{text}.")
         if _TRANSIENT.search(text):
             return Transient(path, f"{text}.")
         if code not in (400, 500, 501):  # the codes with which Proxmox itself rejects a call

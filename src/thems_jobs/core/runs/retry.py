@@ -2,7 +2,7 @@
 
 from thems_jobs.core.outcome import Outcome
 from thems_jobs.core.plan import Action
-from thems_jobs.errors import ThemsError, Transient
+from thems_jobs.errors import ThemsError, Transient, VmNotFound
 
 # A second call has the same effect as one, even if the first has landed or is still running.
 IDEMPOTENT = frozenset({
@@ -24,7 +24,7 @@ TEMPORARY_CAUSES = frozenset({
 
 def can_retry_step(action: Action, error: ThemsError) -> bool:
     """Return whether a failed step is retried: its error is transient, or an idempotent step got no response."""
-    return isinstance(error, Transient) or (error.reference == "unreachable" and action in IDEMPOTENT)
+    return isinstance(error, Transient | VmNotFound) or (error.reference == "unreachable" and action in IDEMPOTENT)
 
 
 def has_temporary_cause(outcome: Outcome, any_plan: bool) -> bool:

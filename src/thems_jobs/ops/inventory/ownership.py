@@ -110,6 +110,8 @@ def classify_vms(
         elif stamp and stamp.phase in SWITCHED_OFF and row.status != "running" and _only_renamed(platform, row, stamp):
             by = RENAMED.format(config.name)
             orphaned.append(UnmanagedVm(row.vmid, stamp.machine, row.pool, by, row.node, kept=True))
+        elif row.vmid not in names and _is_stopped_clone(platform, row, stamp):
+            continue
         elif row.vmid not in names and (config.is_half_cloned or (config.lock == "clone" and awaits_pool)):
             orphaned.append(UnmanagedVm(row.vmid, config.name, row.pool, FAILED_CLONE.format(CLONE_LOST), row.node))
         elif reason == NO_STAMP and row.vmid not in names:
@@ -172,6 +174,12 @@ def compute_other_usage(resources: Resources, machines: Iterable[Machine]) -> di
             memory_mib, cores = node.memory_used_mib - row.memory_mib, node.cores_used - row.cores
             nodes[row.node] = replace(node, memory_used_mib=memory_mib, cores_used=cores)
     return nodes
+
+
+def _is_stopped_clone(platform: Platform, row: VmRow, stamp: Stamp | None) -> bool:
+    """Return whether a VM is someone's clone of a managed VM that shares no VMID range, name or IP address with it."""
+    is_clone = stamp is not None and stamp.vmid != row.vmid
+    return is_clone and row.status == "stopped" and not resembles_managed_vm(platform, row.vmid, row.name, row.pool, ())
 
 
 def _only_renamed(platform: Platform, row: VmRow, stamp: Stamp) -> bool:

@@ -170,6 +170,15 @@ class StepsTest {
     }
 
     @Test
+    void aRepairOfTheReplicaRunsOnceAndInFull() throws Exception {
+        controller.params.putAll(Map.of("MAX_DELETE", "1200", "FROM_REPLICA", false, "DRY_RUN", false));
+        Map<?, ?> given = build("store-replicate", Run.ends(0, "Done."));
+        assertEquals("1200", given.get("max-delete"));
+        assertNull(given.get("incremental"));
+        assertNull(given.get("loop-minutes"));
+    }
+
+    @Test
     void purgeEmptiesAllCaches() throws Exception {
         Map<?, ?> given = build("purge", Run.ends(0, "Done."));
         assertEquals("purge", agent.arguments.get(0));

@@ -1,0 +1,39 @@
+"""VMs and templates that an administrator or HA migrates during a run."""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+
+from thems_jobs.core.facts import Facts, TemplateImage
+from thems_jobs.core.job import StepResult
+from thems_jobs.core.plan import Step
+from thems_jobs.errors import ThemsError, Transient, VmNotFound
+from thems_jobs.ops.clients import Clients
+
+
+def follow_migrated_vms(
+    clients: Clients, steps: Sequence[Step], facts: Facts, results: Mapping[str, StepResult]
+) -> dict[str, StepResult]:
+    """Return the results by step key. A step whose VM was not found is retried on the node that has it now."""
+    results = dict(results)
+    not_found = {key for key, done in results.items() if isinstance(done.error, VmNotFound)}
+    missed = {s.key: facts.machines[s.target] for s in steps if s.key in not_found and s.target in facts.machines}
+    try:
+        rows = {row.vmid: row for row in clients.proxmox.fetch_resources().vms} if missed else {}
+    except ThemsError:  # the steps' own errors say more
+        return results
+    for key, machine in missed.items():
+        if machine.exists and (row := rows.get(machine.vmid)) and row.node != machine.node:
+            learned = {**results[key].learned, "node": row.node, "locked": row.lock}
+            results[key] = StepResult(Transient(machine.name, f"it was migrated to {row.node}."), learned)
+    return results
+
+
+def call_on_current_node(clients: Clients, template: TemplateImage, call: Callable[[TemplateImage], str]) -> str:
+    """Return `call(template)`. If the template was migrated, call again with its new node."""
+    try:
+        return call(template)
+    except VmNotFound:
+        for row in clients.proxmox.fetch_resources().vms:
+            if (row.vmid, row.name, row.template) == (template.vmid, template.name, True) and row.node != template.node:
+                return call(replace(template, node=row.node))
+        raise
