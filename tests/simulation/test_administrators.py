@@ -4,14 +4,15 @@ import random
 
 import pytest
 
-from tests.simulation.schedules import ROLES, Schedule, Wish, make_platform, provision_wish, scale_wish
+from tests.simulation.schedules import ROLES, Schedule, make_platform, provision_wish, scale_wish
 from tests.simulation.session import Faults
 from tests.simulation.simulate import play
+from tests.simulation.test_os_rollback import BACK
 from tests.simulation.test_os_upgrade import begin, done
 from tests.simulation.world import Vm
 from tests.support.sampling import WHOLE, seed
 from thems_jobs.core.outcome import ExitCode, Outcome
-from thems_jobs.jobs import os_rollback, scale
+from thems_jobs.jobs import scale
 
 
 def test_an_administrator_s_tags_outlast_each_phase() -> None:
@@ -77,12 +78,11 @@ def test_a_clone_in_the_pool_blocks_scaling_only_while_it_runs(running: bool, co
 
 def test_a_rollback_waits_for_the_backup_of_a_template() -> None:
     schedule = begin()
-    back = Wish("os-rollback", lambda site, clients: os_rollback.job(site, os_rollback.Parameters(), clients), ())
     done(schedule)
     for vm in schedule.world.vms.values():
         if vm.template:
             schedule.world.back_up(vm, 600)
-    outcome = schedule.run(back)
+    outcome = schedule.run(BACK)
     assert outcome
     assert (outcome.exit, outcome.steps[0].action) == (ExitCode.OK, "revert-template")
 

@@ -63,7 +63,8 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     notes = metadata.notes + logs.notes
     return replace(
         data, steps=data.steps + metadata.steps + logs.steps, changes=data.changes + metadata.changes + logs.changes,
-        notes=notes, finding=data.finding or " ".join(notes) or "Nothing to do: all backups are recent enough.",
+        warnings=data.warnings + metadata.warnings + logs.warnings, notes=notes,
+        finding=data.finding or " ".join(notes) or "Nothing to do: all backups are recent enough.",
     )  # fmt: skip
 
 

@@ -342,6 +342,18 @@ def test_a_vm_outside_the_address_range_of_its_tier_is_unmanaged(site: Site) -> 
     eventually(named, "the VM is not found", 15)  # /cluster/resources lacks a new VM's name for ten seconds
 
 
+def test_a_stopped_clone_is_not_in_the_way_but_a_vm_of_a_removed_tier_is(site: Site) -> None:
+    qemu, pool = site.lab.root.nodes("pve1").qemu, site.platform.proxmox.pool
+    for vmid, name, stamp in (
+        (5000, "Copy-of-VM-shop-web-1", Stamp("shop", "shop-web-1", 1100, "web", Phase.SERVING)),
+        (5001, "shop-gone-1", Stamp("shop", "shop-gone-1", 5001, "gone", Phase.KEPT)),
+    ):
+        vm = {"name": name, "pool": pool, "memory": 16, "tags": "thems", "description": write_stamp(stamp)}
+        assert site.lab.ended(qemu.post(vmid=vmid, **vm)) == "OK"
+    eventually(lambda: "unmanaged VMs" in site.wrong(), "the VM is not found", 15)
+    assert site.wrong()["unmanaged VMs"].measured == f"These are in the way: 5001 (shop-gone-1, pool {pool})."
+
+
 def test_damaged_stamps_and_a_damaged_record_are_named_with_remedies_that_work(site: Site) -> None:
     qemu, pool = site.lab.root.nodes("pve1").qemu, site.platform.proxmox.pool
     for vmid, name, tags in (

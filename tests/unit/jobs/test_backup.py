@@ -43,4 +43,5 @@ def test_a_run_without_steps_says_why(keeper: str, copied_at: float | None, said
     platform = only_logs()
     found = plan(platform, Parameters(since=AT), seen(platform, keeper, copied_at))
     assert not found.steps
-    assert said in " ".join([found.finding, *found.notes])
+    assert said in (*found.warnings, found.finding)[0]
+    assert bool(found.warnings) == (copied_at is None), "a backup that is missing must not end green"

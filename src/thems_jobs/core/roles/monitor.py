@@ -50,7 +50,7 @@ def plan_log_backup(platform: Platform, facts: Facts, since: float) -> Plan:
         return Plan()
     log_servers = [m for m in facts.list_machines(logs.tier) if seen.health.get(m.name) == "ok"]
     if not log_servers:
-        return Plan(notes=("The logs are not backed up: the log server is unreachable.",))
+        return Plan(warnings=("The logs are not backed up: the log server is unreachable. See: thems-jobs status",))
     change = Change("backup", log_servers[0].name, log_servers[0].node, "the logs of all VMs are backed up from it")
     return Plan((Step(Action.BACKUP, log_servers[0].name),), changes=(change,))
 

@@ -14,6 +14,7 @@ from thems_jobs.core.machines.identity import (
     format_destroy_command,
     get_address,
     is_declared,
+    read_stamp,
     resembles_managed_vm,
 )
 from thems_jobs.core.machines.image import (
@@ -29,7 +30,7 @@ from thems_jobs.core.schema.platform import Tier, list_addresses, list_vips
 from thems_jobs.jobs.doctor.cluster import EXPLAIN_NODE, View
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.inventory.addresses import find_build_address, find_declared_addresses
-from thems_jobs.ops.inventory.ownership import add_backup_jobs, classify_vms
+from thems_jobs.ops.inventory.ownership import add_backup_jobs, classify_vms, is_stopped_clone
 from thems_jobs.ops.inventory.storages import list_unreported
 from thems_jobs.ops.inventory.templates import find_image_nodes, find_images, list_template_stamp_warnings
 
@@ -179,7 +180,11 @@ def _is_unmanaged(view: View, vm: VmRow) -> bool:
     platform = view.platform
     undeclared = "thems" in vm.tags and vm.name != "" and not is_declared(platform, vm.name)
     is_foreign = vm.pool != platform.proxmox.pool or vm.kind != "qemu" or undeclared
-    return is_foreign and resembles_managed_vm(platform, vm.vmid, vm.name, vm.pool, vm.tags)
+    if not (is_foreign and resembles_managed_vm(platform, vm.vmid, vm.name, vm.pool, vm.tags)):
+        return False
+    may_be_clone = undeclared and vm.kind == "qemu" and vm.status == "stopped"
+    config = view.proxmox.fetch_config(vm.node, vm.vmid) if may_be_clone else None
+    return not (config and is_stopped_clone(platform, vm, read_stamp(config.description)))
 
 
 def check_addresses(view: View, base: Path, clients: Clients | None = None) -> Check:

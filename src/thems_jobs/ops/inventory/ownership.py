@@ -110,7 +110,7 @@ def classify_vms(
         elif stamp and stamp.phase in SWITCHED_OFF and row.status != "running" and _only_renamed(platform, row, stamp):
             by = RENAMED.format(config.name)
             orphaned.append(UnmanagedVm(row.vmid, stamp.machine, row.pool, by, row.node, kept=True))
-        elif row.vmid not in names and _is_stopped_clone(platform, row, stamp):
+        elif row.vmid not in names and is_stopped_clone(platform, row, stamp):
             continue
         elif row.vmid not in names and (config.is_half_cloned or (config.lock == "clone" and awaits_pool)):
             orphaned.append(UnmanagedVm(row.vmid, config.name, row.pool, FAILED_CLONE.format(CLONE_LOST), row.node))
@@ -176,7 +176,7 @@ def compute_other_usage(resources: Resources, machines: Iterable[Machine]) -> di
     return nodes
 
 
-def _is_stopped_clone(platform: Platform, row: VmRow, stamp: Stamp | None) -> bool:
+def is_stopped_clone(platform: Platform, row: VmRow, stamp: Stamp | None) -> bool:
     """Return whether a VM is someone's clone of a managed VM that shares no VMID range, name or IP address with it."""
     is_clone = stamp is not None and stamp.vmid != row.vmid
     return is_clone and row.status == "stopped" and not resembles_managed_vm(platform, row.vmid, row.name, row.pool, ())

@@ -54,6 +54,11 @@ def test_other_jobs_remove_a_leftover_temporary_vm() -> None:
     assert {(change.kind, change.machine) for change in left.changes} == {("remove", "shop-db-4")}
 
 
+@pytest.mark.parametrize("proved_at", [None, 950.0])
+def test_only_a_verified_backup_needs_no_step(proved_at: float | None) -> None:
+    assert bool(restore_test.plan(PLATFORM, with_backup(proved_at=proved_at)).steps) == (proved_at is None)
+
+
 def test_a_missing_backup_or_backup_directory_is_refused() -> None:
     missing = seeing(with_backup(), backup=None)
     assert [refusal.reference for refusal in restore_test.plan(PLATFORM, missing).refusals] == ["backup-missing"]

@@ -170,6 +170,10 @@ def test_metadata_is_backed_up_from_a_healthy_node() -> None:
     copied = seeing(facts, metadata_backed_up_at=facts.at - 59)
     assert not plan_metadata_backup(platform, copied, facts.at - 60).steps
     assert "metadata_backup_folder" in plan_metadata_backup(PLATFORM, facts, facts.at).notes[0]
+    down = answering(facts, **{f"shop_store_{number}": Unknown("no route to host") for number in (1, 2, 3)})
+    assert "is not backed up" in plan_metadata_backup(platform, down, facts.at - 60).warnings[0]
+    minio = replace(PLATFORM, store=Store("store-key", cluster=replace(CLUSTER, flavour="minio")))
+    assert not plan_metadata_backup(minio, facts, facts.at).notes
 
 
 SHOP = ShopConfig("http://shop.example.com", "site", "key", Administrator("admin", "a@example.com", "password"),

@@ -25,6 +25,7 @@ from thems_jobs.core.roles.store import (
     get_store_cluster,
     get_store_node,
     get_store_nodes,
+    is_minio,
     is_removed_member,
     list_ready_nodes,
     list_s3_clients,
@@ -167,11 +168,15 @@ def _check_store_health(platform: Platform, facts: Facts, gone: Collection[str])
 def plan_metadata_backup(platform: Platform, facts: Facts, since: float) -> Plan:
     """Return the plan that backs up the object metadata, unless there is a backup from `since` (Unix time) or later."""
     cluster, newest = get_store_cluster(platform), facts.get(StoreFacts).metadata_backed_up_at
-    if cluster is None or (newest is not None and newest >= since) or not list_ready_nodes(facts):
+    if cluster is None or is_minio(platform):  # MinIO stores metadata with each object
+        return Plan()
+    if (newest is not None and newest >= since) or not get_store_nodes(facts):
         return Plan()
     if not cluster.metadata_backup_folder:
         missing = "The object metadata is not backed up, and objects need it: set store.cluster.metadata_backup_folder."
         return Plan(notes=(missing,))
+    if not list_ready_nodes(facts):
+        return Plan(warnings=("Object metadata is not backed up: no storage node is ready. See: thems-jobs status",))
     source = min(list_ready_nodes(facts), key=parse_machine_number)
     change = Change("backup", source, facts.machines[source].node, "the object metadata is backed up from it")
     return Plan((Step(Action.BACKUP, source),), changes=(change,))
