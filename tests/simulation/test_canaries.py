@@ -242,3 +242,20 @@ def test_a_slow_writer_is_asked_again_and_a_scheduled_run_resumes(
     assert promotion_of(schedule) == (Promotion.PENDING if code else Promotion.DONE), "the packages are not at fault"
     if not code:
         schedule.assert_converged(wish)
+
+
+def test_the_shop_is_not_said_to_work_if_the_failback_does_not_help() -> None:
+    schedule, failed_over = open_shop(), list[bool]()
+    old = list_active(schedule)[0]
+
+    def is_faulty(_vm: Vm) -> bool:
+        failed_over.append(list_active(schedule)[0] is not old)
+        return any(failed_over)
+
+    schedule.world.is_faulty = is_faulty
+    outcome = schedule.run(provision_wish(schedule.platform, old.name))
+    assert outcome
+    said = " ".join([outcome.message, outcome.shop, *map(str, outcome.refusals)])
+    assert "even after the failback" in said
+    assert "the shop works" not in said
+    assert "Customers can buy" not in said

@@ -6,9 +6,11 @@ from collections.abc import Callable
 import pytest
 
 from tests.simulation.schedules import Schedule, Wish, make_platform, provision_wish
+from tests.simulation.session import Faults, Session
 from tests.simulation.test_os_rollback import BACK
 from tests.simulation.test_os_upgrade import UPGRADE, done
 from tests.simulation.world import Vm
+from thems_jobs.jobs.autoscale import Autoscaler
 
 
 def lose_node(schedule: Schedule, vm: Vm) -> None:
@@ -67,3 +69,14 @@ def test_a_vm_that_cannot_be_read_is_not_said_to_be_upgraded() -> None:
     assert sentence in say(schedule, UPGRADE)
     break_web_server(schedule, "node offline")
     assert sentence not in say(schedule, UPGRADE)
+
+
+def test_a_demand_that_cannot_be_measured_is_a_problem() -> None:
+    """`autoscale` says that the web servers meet the demand only without a problem."""
+    schedule = Schedule(make_platform(random.Random(5)), random.Random(0))
+    schedule.furnish(0, 0)
+    clock = schedule.clock
+    clients = schedule.connect(Session(schedule.world, schedule.chance, Faults(), lambda: None, [], clock.stop), clock)
+    autoscaler = Autoscaler(schedule.platform, clients, clock.now() + 30, True, lambda _demand: None)
+    assert not list(autoscaler.watch())
+    assert "demand cannot be measured" in autoscaler.problem
