@@ -12,6 +12,7 @@ from thems_jobs.core.shop.deploy import DATABASE
 from thems_jobs.core.times import format_local_iso
 
 NO_HISTORY = "The replica does not name the live release: deploy the shop afterwards with thems-jobs wordpress-update."
+RESUMED = "An earlier run has begun the restore. The steps that it has finished are skipped."
 
 
 @dataclass(frozen=True)
@@ -69,6 +70,7 @@ def extend_plan(platform: Platform, whole: Plan, record: Record, point: Recovery
     moment = format_local_iso(point.at, platform.time_zone)
     release = f", with release {point.release[:12]}" if point.release else ""
     notes = (f"The replica has the shop up to {moment}{release}.", effect, *([] if point.release else [NO_HISTORY]))
+    notes += (RESUMED,) if state and state.cluster else ()
     copy = [] if state and state.cluster else [Step(Action.COPY_REPLICA, "store")]
     restore = [Step(action, DATABASE) for action in (Action.REPLAY, Action.RESTORE_DB, Action.REOPEN)]
     restore += [] if is_drill else [Step(Action.BACKUP, DATABASE)]

@@ -56,6 +56,7 @@ def test_a_stopped_database_does_not_refuse_the_rest_of_its_restore(platform: Pl
     site = Record(failover=replace(DONE, ended_at=0, is_drill=was_drill))
     assert not failover.extend_plan(platform, stopped, site, POINT, is_drill=False).refusals
     assert failover.extend_plan(platform, stopped, Record(), POINT, is_drill=False).refusals
+    assert (failover.RESUMED in failover.extend_plan(platform, stopped, site, POINT, is_drill=False).notes) != was_drill
 
 
 def test_the_data_of_a_drill_is_never_the_start_of_a_failover() -> None:
