@@ -37,7 +37,7 @@ def test_scaling_waits_for_the_backup_of_the_record_vm(share: float, code: ExitC
 
 @pytest.mark.timeout(0)
 def test_each_run_finishes_and_erases_nothing_while_an_administrator_works() -> None:
-    assert play(seed(), 400 if WHOLE else 10, administrator=True)[1] == []
+    assert play(seed(), 500 if WHOLE else 10, administrator=True)[1] == []
 
 
 def scale_for_gala(schedule: Schedule) -> Outcome:
