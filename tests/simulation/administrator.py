@@ -4,20 +4,24 @@ Sources: qemu-server 9.2.6 (API2/Qemu.pm: the locks of `migrate_vm` and `snapsho
 pve-manager 9.2.11 (API2/Backup.pm). To trace one: python -m tests.simulation.simulate --administrator --seed N
 """
 
+import inspect
 import random
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 
+from tests.simulation.nights import DAY_S, HOUR_S, Shop
 from tests.simulation.schedules import Broken, Schedule, Wish, choose_wish, draw_schedule, provision_wish
 from tests.simulation.session import Faults, Session
-from tests.simulation.world import Vm
+from tests.simulation.world import Vm, World
 from thems_jobs.core.machines.identity import build_tags, read_stamp
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.output.status import render_summary
 from thems_jobs.run.runner import preview
 
 TAG, NOTE = "cost-centre-4711", "Ticket 4711"
+FREQUENT = ("migrate", "migrate", "add_to_ha")
 WORKING_S, LONGEST_LOCK_S = 240.0, 600.0
 # The remedy of these refusals is to run the same command again: the VMs to remove are now others.
 REPEATED = ("plan-changed",)
@@ -28,10 +32,10 @@ INTERRUPTED = ("converge-failed", "unreachable")  # likewise, after the VM was s
 class Administrator:
     """Each public method is an everyday action on a VM that is not locked."""
 
-    schedule: Schedule
+    world: World
     chance: random.Random
+    trace: Callable[[str], None]
     additions: list[tuple[Vm, str, Callable[[], bool]]] = field(default_factory=list)  # with a check that it is there
-    has_stopped_a_vm: bool = False
 
     def tag(self, vm: Vm) -> None:
         vm.tags = tuple(sorted({*vm.tags, TAG}))
@@ -72,18 +76,43 @@ class Administrator:
         vm.backup_job = "nightly"
 
     def back_up(self, vm: Vm) -> None:
-        has_disk = vm.vmid != self.schedule.platform.proxmox.record_vmid
-        self.schedule.world.lock(vm, "backup", self.chance.uniform(1, LONGEST_LOCK_S if has_disk else 3))
+        has_disk = vm.vmid != self.world.platform.proxmox.record_vmid
+        self.world.lock(vm, "backup", self.chance.uniform(1, LONGEST_LOCK_S if has_disk else 3))
 
     def take_snapshot(self, vm: Vm) -> None:
         if vm.address:
             vm.options["parent"] = "before"
-            self.schedule.world.lock(vm, "snapshot", self.chance.uniform(1, 30))
+            self.world.lock(vm, "snapshot", self.chance.uniform(1, 30))
 
     def migrate(self, vm: Vm) -> None:
-        if others := [node for node in self.schedule.platform.proxmox.nodes if node != vm.node]:
+        others = [node for node in self.world.platform.proxmox.nodes if node != vm.node]
+        if others and self.world.has_shared_storage:
             seconds = self.chance.uniform(5, 120) if vm.running else self.chance.uniform(0.5, 2)
-            self.schedule.world.lock(vm, "migrate", seconds, self.chance.choice(others))
+            self.world.lock(vm, "migrate", seconds, self.chance.choice(others))
+
+    def _act(self, among: Callable[[Vm], bool]) -> None:
+        world = self.world
+        busy = {task.vmid for task in world.tasks.values() if task.ended_at is None}
+        free = [vm for vm in world.vms.values() if vm.pool and not (vm.lock or vm.ha_request or vm.vmid in busy)]
+        if free := [*filter(among, free)]:
+            actions = [name for name in dir(self) if inspect.ismethod(getattr(self, name)) and name[0] != "_"]
+            vm, action = self.chance.choice(free), self.chance.choice((*actions, *FREQUENT))
+            getattr(self, action)(vm)
+            vm.version += 1
+            self.trace(f"{world.now():.1f} the administrator: {action} {vm.name} ({vm.vmid})")
+
+    def _check_additions(self) -> None:
+        for vm, what, is_there in self.additions:
+            if not is_there():
+                raise Broken(f"the administrator's {what} of {vm.name} is erased")
+
+
+@dataclass(kw_only=True)
+class BoldAdministrator(Administrator):
+    """Adds the actions that a schedule's invariants must know of."""
+
+    schedule: Schedule
+    has_stopped_a_vm: bool = False
 
     def clone(self, vm: Vm) -> None:
         """The copy has the next free VMID, and the source's Notes and tags. It stays off."""
@@ -108,41 +137,42 @@ class Administrator:
             if not vm.running:
                 self.schedule.world.power(vm, True)
 
-    def _act(self) -> None:
-        world = self.schedule.world
-        busy = {task.vmid for task in world.tasks.values() if task.ended_at is None}
-        busy |= self.schedule.monitor.foreign.keys()
-        free = [vm for vm in world.vms.values() if vm.pool and not (vm.lock or vm.ha_request or vm.vmid in busy)]
-        if not free:
-            return
-        vm, action = self.chance.choice(free), self.chance.choice(ACTIONS)
-        getattr(self, action)(vm)
-        vm.version += 1
-        self.schedule.trace(f"{world.now():.1f} the administrator: {action} {vm.name}")
-
-
-METHODS = [name for name, value in vars(Administrator).items() if callable(value) and not name.startswith("_")]
-ACTIONS = (*METHODS, "migrate", "migrate", "add_to_ha")
-
 
 def play_administrator(seed: int, trace: Callable[[str], None] = lambda _line: None) -> None:
     """Run the seed's command while the administrator works. Raise Broken if an invariant is violated."""
     schedule = draw_schedule(seed, trace)
-    wish, administrator = choose_wish(schedule), Administrator(schedule, random.Random(seed))
+    wish = choose_wish(schedule)
+    administrator = BoldAdministrator(schedule.world, random.Random(seed), trace, schedule=schedule)
+    act = partial(administrator._act, lambda vm: vm.vmid not in schedule.monitor.foreign)
     for _ in range(administrator.chance.randint(1, 20)):
-        schedule.clock.later(max(0.0, administrator.chance.uniform(-WORKING_S / 3, WORKING_S)), administrator._act)
+        schedule.clock.later(max(0.0, administrator.chance.uniform(-WORKING_S / 3, WORKING_S)), act)
     schedule.clock.pass_by(0.01)
     _finish(schedule, wish, lambda: administrator.has_stopped_a_vm)
     schedule.clock.pass_by(WORKING_S + LONGEST_LOCK_S)
     _check_verdict(schedule, _read_status(schedule))
     outcome = _finish(schedule, provision_wish(schedule.platform))
     schedule.assert_converged(wish)
-    for vm, what, is_there in administrator.additions:
-        if not is_there():
-            raise Broken(f"the administrator's {what} of {vm.name} is erased")
+    administrator._check_additions()
     again = _finish(schedule, provision_wish(schedule.platform))
     for message in (outcome.message, again.message, _read_status(schedule)):
         _check_verdict(schedule, message)
+
+
+def play_night(shop: Shop, chance: random.Random) -> None:
+    """Upgrade two tiers while the administrator works on their templates and build VMs. The night must succeed."""
+    administrator, shop.tiers = Administrator(shop.world, chance, print), chance.sample(shop.tiers, 2)
+    names = {shop.platform.tiers[tier].template.name for tier in shop.tiers}
+    start_s = DAY_S - shop.clock.now() % DAY_S + 2 * HOUR_S
+    for _ in range(chance.randint(50, 400)):
+        act = partial(administrator._act, lambda vm: vm.name in names)
+        shop.clock.later(start_s + chance.uniform(-60, HOUR_S), act)
+    try:
+        shop.upgrade(shop.tiers)
+    except AssertionError as error:  # a template has moved to the node of its copy; a scheduled run would resume
+        if "reference='plan-changed'" not in str(error):
+            raise
+        shop.upgrade(shop.tiers)
+    administrator._check_additions()
 
 
 def _read_status(schedule: Schedule) -> str:

@@ -1,15 +1,20 @@
 """Other people, and Proxmox itself, work on the platform's VMs too."""
 
 import random
+from collections.abc import Mapping
+from pathlib import Path
 
 import pytest
 
+from tests.simulation.administrator import play_night
+from tests.simulation.nights import STORAGES, set_up_shop
 from tests.simulation.schedules import ROLES, Schedule, make_platform, provision_wish, scale_wish
 from tests.simulation.session import Faults
 from tests.simulation.simulate import play
 from tests.simulation.test_os_rollback import BACK
 from tests.simulation.test_os_upgrade import begin, done
 from tests.simulation.world import Vm
+from tests.simulation.world_templates import NODES, Ansible
 from tests.support.sampling import WHOLE, seed
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.jobs import scale
@@ -38,6 +43,35 @@ def test_scaling_waits_for_the_backup_of_the_record_vm(share: float, code: ExitC
 @pytest.mark.timeout(0)
 def test_each_run_finishes_and_erases_nothing_while_an_administrator_works() -> None:
     assert play(seed(), 500 if WHOLE else 10, administrator=True)[1] == []
+
+
+@pytest.mark.parametrize("number", range(100 if WHOLE else 1))
+def test_a_night_builds_its_templates_while_an_administrator_works(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int
+) -> None:
+    chance = random.Random(seed() + number)
+    play_night(set_up_shop(tmp_path, monkeypatch, "lab", chance.choice([*STORAGES]), has_events=True), chance)
+
+
+@pytest.mark.parametrize("playbook", ["bake", "seal"])
+@pytest.mark.parametrize("lock", ["backup", "migrate"])
+def test_a_build_outlasts_a_lock_that_begins_during_a_playbook(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, playbook: str, lock: str
+) -> None:
+    shop, original = set_up_shop(tmp_path, monkeypatch, "lab", "shared-thin", False), getattr(Ansible, playbook)
+    locked = list[Vm]()
+
+    def run_and_lock(ansible: Ansible, hosts: Mapping[str, tuple[str, str]], *variables: object) -> object:
+        vm = shop.world.get_vm(next(iter(hosts.values()))[0])
+        if not locked:
+            locked.append(vm)
+            shop.world.lock(vm, lock, 600, next(node for node in NODES if node != vm.node) if lock == "migrate" else "")
+        return original(ansible, hosts, *variables)
+
+    monkeypatch.setattr(Ansible, playbook, run_and_lock)
+    shop.tiers = ["monitor"]
+    shop.upgrade(shop.tiers)
+    assert locked[0].template
 
 
 def scale_for_gala(schedule: Schedule) -> Outcome:

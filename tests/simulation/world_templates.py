@@ -20,7 +20,7 @@ from thems_jobs.clients.ssh import CommandResult
 from thems_jobs.core.facts import Node, Storage, TemplateImage, parse_build_time
 from thems_jobs.core.machines.packages import Packages, TemplatePackages, Update
 from thems_jobs.core.schema.platform import Platform
-from thems_jobs.errors import Unreachable
+from thems_jobs.errors import Unreachable, VmLocked
 from thems_jobs.ops.clients import Clients, DatabaseClients
 
 NODES = ("pve1", "pve2", "pve3")
@@ -128,20 +128,28 @@ class Proxmox(fakes.ProxmoxOfRun):
         return self.world.task(node, "qmcreate", vmid, 1, str)
 
     def resize(self, node: str, vmid: int, disk: str, size_gib: int) -> str:
-        options = self.world.ours(node, vmid).options
-        options[disk] = f"{options[disk].partition(',')[0]},size={size_gib}G"
-        return self.world.task(node, "resize", vmid, 1, str)
+        vm = self.world.ours(node, vmid)
+        if not vm.lock:
+            vm.options[disk] = f"{vm.options[disk].partition(',')[0]},size={size_gib}G"
+        return self._end_task(vm, "resize")
 
     def convert_to_template(self, node: str, vmid: int) -> str:
         vm = self.world.ours(node, vmid)
-        vm.template = True
-        if self.world.hardware.kind != "lvm":
+        vm.template = not vm.lock
+        if vm.template and self.world.hardware.kind != "lvm":
             vm.options["scsi0"] = vm.options["scsi0"].replace(":vm-", ":base-")
-        return self.world.task(node, "qmtemplate", vmid, 1, str)
+        return self._end_task(vm, "qmtemplate")
+
+    def _end_task(self, vm: Vm, kind: str) -> str:
+        """Return the UPID of a task that checks the lock only in its worker (qemu-server 9.2.6, API2/Qemu.pm)."""
+        error = f"VM is locked ({vm.lock})" if vm.lock else ""
+        return self.world.task(vm.node, kind, vm.vmid, 1, lambda: error)
 
     def clone(self, template: TemplateImage, **wanted: Any) -> str:
         world, vmid, node = self.world, wanted["vmid"], wanted["target_node"]
         source = world.ours(template.node, template.vmid)
+        if source.lock:
+            raise VmLocked(f"VM {source.vmid}", source.lock)
         assert vmid not in world.vms
         assert world.has_shared_storage or node == source.node, "local storage cannot clone to another node"
         base = "" if wanted["full"] else f"base-{source.vmid}-disk-0/"
@@ -155,7 +163,7 @@ class Proxmox(fakes.ProxmoxOfRun):
     def destroy(self, node: str, vmid: int) -> str:
         clones = [vm.name for vm in self.world.vms.values() if f"base-{vmid}-disk-0/" in vm.options.get("scsi0", "")]
         assert not clones, f"template {vmid} has linked clones"
-        if (vm := self.world.ours(node, vmid)).template:
+        if (vm := self.world.vms[vmid]).template:
             self.destroyed.append((vm, self.world.now() + STEP_S))
         return super().destroy(node, vmid)
 
@@ -197,7 +205,11 @@ class Ansible(fakes.AnsibleOfRun):
             self.world.get_vm(address).options["baked_at"] = str(self.world.now())  # clones inherit the options
         return {}
 
-    def seal(self, _hosts: Mapping[str, tuple[str, str]]) -> dict[str, str]:
+    def seal(self, hosts: Mapping[str, tuple[str, str]]) -> dict[str, str]:
+        for address, _ in hosts.values():
+            options = self.world.get_vm(address).options
+            assert "sealed" not in options, "a sealed VM has no SSH login"
+            options["sealed"] = "1"
         return {}
 
 

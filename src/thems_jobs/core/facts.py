@@ -99,6 +99,7 @@ class RunMemory:
     task: str = ""  # UPID of the running task, if this run started it
     task_at: float = 0.0
     clone_attempt: int = 1
+    sealed_as_of: float = 0.0  # the build time of a template that is sealed, but not yet stamped so
     clone_after: float = 0.0  # its storage was locked: do not retry before this time
     power_attempt: int = 1
     rebuilding: bool = False  # it is being destroyed because it cannot be started

@@ -1,6 +1,5 @@
 """The `template build` command: build each tier's VM template from its cloud image and Ansible role."""
 
-import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -10,6 +9,7 @@ from thems_jobs.clients.ansible import translate_error
 from thems_jobs.clients.proxmox import Resources, VmConfig
 from thems_jobs.core.config_digest import get_roles_digest
 from thems_jobs.core.facts import (
+    INCOMPLETE_LOCKS,
     Facts,
     ImageStamp,
     Machine,
@@ -43,7 +43,7 @@ from thems_jobs.core.schema.platform import (
     build_hardware_options,
     list_addresses,
 )
-from thems_jobs.errors import IdentityMismatch, StepFailed, ThemsError, Transient
+from thems_jobs.errors import IdentityMismatch, StepFailed, ThemsError, Transient, VmLocked, VmNotFound
 from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables
 from thems_jobs.ops.binaries import provide_binaries
 from thems_jobs.ops.clients import Clients, build_job
@@ -54,7 +54,7 @@ from thems_jobs.ops.inventory.ownership import compute_other_usage, is_switched_
 from thems_jobs.ops.inventory.partial_templates import (
     find_partial_templates,
     find_running_build,
-    observe_partial_template,
+    refresh_template_vm,
 )
 from thems_jobs.ops.inventory.storages import fetch_with_storages
 from thems_jobs.ops.inventory.templates import (
@@ -63,9 +63,8 @@ from thems_jobs.ops.inventory.templates import (
     find_old_templates,
     select_newest_templates,
 )
+from thems_jobs.ops.migrations import call_on_current_node
 from thems_jobs.ops.packages import compare_packages, distribute_package_list, fetch_latest_update_time
-
-IN_USE = re.compile(r"base volume '.*' is still in use")  # Proxmox's error; nothing has been removed yet
 
 
 @dataclass(frozen=True)
@@ -143,7 +142,7 @@ def observe(
     facts = replace(previous, at=clients.clock.now())
     names = sorted({*scope.touched, *(step.target for step in scope.waits)} & set(facts.machines))
     refreshed = clients.clock.map_parallel(
-        lambda name: _refresh_machine(platform, clients, facts.machines[name]), names
+        lambda name: refresh_template_vm(platform, clients, facts.machines[name]), names
     )
     machines = dict(zip(names, refreshed, strict=True))
     copied = {m.tier for name, m in machines.items() if facts.machines[name].power == "copying" and not m.run.task}
@@ -226,8 +225,8 @@ def _observe_tier(
     for key, old in find_old_templates(platform, tier, images, resources, clients.proxmox).items():
         known = before.machines.get(key) if before else None
         if known and known.run.task:
-            machines[key] = known  # being destroyed; `_refresh_machine` tracks the task
-        elif not old.locked:
+            machines[key] = known  # being destroyed; `refresh_template_vm` tracks the task
+        elif not old.locked and (known or before is None):  # one that was locked stays out of this run's plan
             machines[key] = old.updated(in_use=known.run.in_use) if known else old
     here = is_shared(platform.tiers[tier], resources.storages)
     needed = not templates or (not here and missing > 0)  # a VM will be started from the image
@@ -239,31 +238,6 @@ def _observe_tier(
         taken_addresses=taken,
         configurations={tier: roles}, seen={Pending: Pending({} if updates_at is None else {tier: updates_at})},
     )  # fmt: skip
-
-
-def _refresh_machine(platform: Platform, clients: Clients, machine: Machine) -> Machine:
-    """Return the VM's current state. Raise StepFailed if its pending Proxmox task has failed."""
-    if machine.run.task:
-        task = clients.proxmox.fetch_task(machine.run.task)
-        if task.ended_at is None:
-            return machine
-        if machine.template and IN_USE.search(task.error):
-            return machine.updated(task="", power="", in_use="an unmanaged VM still depends on it")
-        if task.error:
-            raise StepFailed(
-                machine.name, f"{task.kind} of VM {machine.vmid} on {task.node} failed: {task.error}.",
-                "Read the task's log in Proxmox, fix the cause and run the same command again.", "task-failed",
-            )  # fmt: skip
-        if machine.power == "copying":
-            return machine.updated(task="", power="")
-        machine = machine.updated(task="", power="")
-    config = clients.proxmox.fetch_config(machine.node, machine.vmid) if machine.vmid else None
-    pool = platform.proxmox.pool  # where it was created; only an administrator can move it elsewhere
-    if machine.template and config and config.is_template:
-        return replace(machine, locked=config.lock)
-    if config is None or config.is_template or not is_image(platform, machine.vmid, pool, config.description):
-        return replace(machine, exists=False, running=False, locked="", power="")
-    return observe_partial_template(clients, machine, config, read_image_stamp(config.description))
 
 
 def _roles(
@@ -289,8 +263,8 @@ def perform(platform: Platform, clients: Clients, steps: Sequence[Step], facts: 
     """Perform the first step and return its result by step key. These steps are never batched."""
     step = steps[0]
     try:
-        if step.action is Action.BAKE:  # the only one with a message
-            return {step.key: _bake(platform, clients, facts, step)}
+        if step.action in _PLAYBOOKS:
+            return {step.key: _PLAYBOOKS[step.action](platform, clients, facts, step)}
         learned = _EFFECTS[step.action](platform, clients, facts, step)
     except ThemsError as error:
         return {step.key: StepResult(error)}
@@ -298,13 +272,15 @@ def perform(platform: Platform, clients: Clients, steps: Sequence[Step], facts: 
 
 
 def _verify_identity(clients: Clients, machine: Machine) -> tuple[VmConfig, ImageStamp]:
-    """Return the VM's current configuration and stamp. Raise IdentityMismatch if it is not the expected VM."""
+    """Return the VM's configuration and stamp. Raise IdentityMismatch, VmNotFound, or VmLocked during a backup."""
     config = clients.proxmox.fetch_config(machine.node, machine.vmid)
     if config is None:
-        raise Transient(machine.name, f"VM {machine.vmid} does not exist.")
+        raise VmNotFound(machine.name, f"VM {machine.vmid} is not on {machine.node}.")
     stamp = read_image_stamp(config.description)
     if stamp is None or stamp != machine.image or config.is_template != machine.template:
         raise IdentityMismatch(machine.name, f"VM {machine.vmid} is not the expected VM.", "It was not modified.")
+    if config.lock and config.lock not in INCOMPLETE_LOCKS:
+        raise VmLocked(machine.name, config.lock)
     return config, stamp
 
 
@@ -345,16 +321,21 @@ def _copy(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
     """Create a full clone of the template on another node, with the same stamp except for the VMID."""
     machine = facts.machines[step.target]
     tier, template = platform.tiers[machine.tier], facts.templates[machine.tier][0]
-    config = clients.proxmox.fetch_config(template.node, template.vmid)
-    stamp = read_image_stamp(config.description) if config else None
-    if stamp is None or stamp.vmid != template.vmid:
-        raise IdentityMismatch(step.target, f"VM {template.vmid} is not the expected template.", "It was not modified.")
 
-    def begin(vmid: int) -> str:
+    def clone(vmid: int, source: TemplateImage) -> str:
+        config = clients.proxmox.fetch_config(source.node, source.vmid)
+        if config is None:
+            raise VmNotFound(step.target, f"VM {source.vmid} is not on {source.node}.")
+        stamp = read_image_stamp(config.description)
+        if stamp is None or stamp.vmid != source.vmid:
+            raise IdentityMismatch(step.target, f"VM {source.vmid} is not the template.", "It was not modified.")
         return clients.proxmox.clone(
-            template, vmid=vmid, name=tier.template.name, pool=platform.proxmox.pool,
+            source, vmid=vmid, name=tier.template.name, pool=platform.proxmox.pool,
             description=write_image_stamp(replace(stamp, vmid=vmid)), target_node=step.node, full=True,
         )  # fmt: skip
+
+    def begin(vmid: int) -> str:
+        return call_on_current_node(clients, template, partial(clone, vmid))
 
     return _with_free_vmid(clients, tier, step, "copying", begin)
 
@@ -410,6 +391,7 @@ def _install_agent(platform: Platform, clients: Clients, facts: Facts, step: Ste
 def _bake(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
     """Install all upgrades, and everything that the tier's VMs have in common."""
     machine, roles = facts.machines[step.target], facts.configurations[facts.machines[step.target].tier]
+    _verify_identity(clients, machine)
     variables = {
         **collect_variables(platform, machine.tier), **collect_secrets(platform, machine.tier),
         **provide_binaries(platform, machine.tier, clients.binaries, baking=True), "thems_roles_digest": roles,
@@ -421,17 +403,22 @@ def _bake(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Ste
     return StepResult(message=message)
 
 
-def _seal(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Remove the VM's identity. Stamp it first, because SSH login is impossible afterwards."""
+def _seal(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
+    """Remove the VM's identity. SSH login is impossible afterwards: stamp it first, and retry only the last stamp."""
     machine, tier = facts.machines[step.target], platform.tiers[facts.machines[step.target].tier]
     copied = facts.templates[machine.tier][0].built_at if machine.name != tier.template.name else 0
-    built_at = copied or clients.clock.now()  # a copy is as old as the original
-    if RULES[tier.role].keeps_data and not copied:
-        distribute_package_list(platform, clients, machine, format_build(tier.template.name, built_at))
-    machine = replace(machine, image=_stamp(clients, machine, TemplateStage.SEALING))
-    _expect_done(clients, step, clients.ansible.seal({machine.name: (machine.address, machine.host_key)}))
-    _stamp(clients, machine, TemplateStage.SEALED, built_at=built_at)
-    return {}
+    built_at = machine.run.sealed_as_of or copied or clients.clock.now()  # a copy is as old as the original
+    if not machine.run.sealed_as_of:
+        _verify_identity(clients, machine)
+        if RULES[tier.role].keeps_data and not copied:
+            distribute_package_list(platform, clients, machine, format_build(tier.template.name, built_at))
+        machine = replace(machine, image=_stamp(clients, machine, TemplateStage.SEALING))
+        _expect_done(clients, step, clients.ansible.seal({machine.name: (machine.address, machine.host_key)}))
+    try:
+        _stamp(clients, machine, TemplateStage.SEALED, built_at=built_at)
+    except ThemsError as error:
+        return StepResult(error, {"sealed_as_of": built_at})
+    return StepResult()
 
 
 def _expect_done(clients: Clients, step: Step, errors: Mapping[str, str]) -> None:
@@ -487,13 +474,13 @@ def _expect_old(platform: Platform, clients: Clients, machine: Machine, config: 
         )
 
 
+_PLAYBOOKS = {Action.BAKE: _bake, Action.SEAL: _seal}
 _EFFECTS: Mapping[Action, Callable[[Platform, Clients, Facts, Step], Mapping[str, Any]]] = {
     Action.CREATE: _create,
     Action.COPY: _copy,
     Action.RESIZE_DISK: _resize_disk,
     Action.START: _start,
     Action.INSTALL_AGENT: _install_agent,
-    Action.SEAL: _seal,
     Action.STOP: _stop,
     Action.CONVERT: _convert,
     Action.DESTROY: _destroy,

@@ -3,11 +3,17 @@
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
+from thems_jobs.clients.proxmox import VmRow
 from thems_jobs.core.facts import Facts, TemplateImage
 from thems_jobs.core.job import StepResult
 from thems_jobs.core.plan import Step
 from thems_jobs.errors import ThemsError, Transient, VmNotFound
 from thems_jobs.ops.clients import Clients
+
+
+def find_migrated_vm(clients: Clients, vmid: int, node: str) -> VmRow | None:
+    """Return a VM's row in the cluster's VM list if it is on another node than this one; otherwise None."""
+    return next((row for row in clients.proxmox.fetch_resources().vms if row.vmid == vmid and row.node != node), None)
 
 
 def follow_migrated_vms(
@@ -33,7 +39,7 @@ def call_on_current_node(clients: Clients, template: TemplateImage, call: Callab
     try:
         return call(template)
     except VmNotFound:
-        for row in clients.proxmox.fetch_resources().vms:
-            if (row.vmid, row.name, row.template) == (template.vmid, template.name, True) and row.node != template.node:
-                return call(replace(template, node=row.node))
+        row = find_migrated_vm(clients, template.vmid, template.node)
+        if row and row.template and row.name == template.name:
+            return call(replace(template, node=row.node))
         raise

@@ -27,6 +27,7 @@ from tenacity import (
     wait_random,
 )
 
+from thems_jobs.clients.proxmox import responses
 from thems_jobs.config.secret_files import read_token
 from thems_jobs.core.machines.privileges import no_expiry_command
 from thems_jobs.core.schema.platform import ProxmoxConfig
@@ -42,8 +43,6 @@ CONNECTIONS = 16  # per endpoint; pveproxy and pvedaemon have three workers each
 
 # Proxmox reports nearly every error as HTTP 500 with a message. These are the messages that are handled.
 _TRANSIENT = re.compile(r"got timeout|got lock (request )?timeout|checksum mismatch|cluster not ready|can't lock file")
-_LOCKED = re.compile(r"VM is locked \(([\w-]+)\)")
-_NOT_FOUND = re.compile(r"Configuration file '[^']*' does not exist|unable to find configuration file for VM")
 _TAKEN = re.compile(r"config file already exists|already exists on node|failed: File exists")
 
 
@@ -217,9 +216,9 @@ class Connection:
             return _LostError(f"{endpoint} got no response for {path}: {text or code}.")
         if _TAKEN.search(text):
             return StepFailed(path, f"{text}.", "The next attempt uses another VMID.", "vmid-taken")
-        if locked := _LOCKED.search(text):
+        if locked := responses.LOCKED.search(text):
             return VmLocked(path, locked[1])
-        if _NOT_FOUND.search(text):
+        if responses.NOT_FOUND.search(text):
             return VmNotFound(path, f"{text}.")
         if _TRANSIENT.search(text):
             return Transient(path, f"{text}.")

@@ -5,11 +5,13 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from thems_jobs.core.facts import Node, NodeDegradation, Storage
+from thems_jobs.core.facts import INCOMPLETE_LOCKS, Node, NodeDegradation, Storage
 from thems_jobs.core.machines.disk_usage import DiskSample
 from thems_jobs.core.times import is_timestamp
 from thems_jobs.errors import StepFailed, expect
 
+LOCKED = re.compile(r"VM is locked \(([\w-]+)\)")
+NOT_FOUND = re.compile(r"Configuration file '[^']*' does not exist|unable to find configuration file for VM")
 _STORAGE_LOCKED = re.compile(r"cfs-lock 'storage-[^']*' error|/pve-storage-[^']*' - got timeout")
 
 
@@ -114,6 +116,12 @@ class Task:
     def is_ha_request(self) -> bool:
         """Whether the task only asked HA to start or stop its VM, which follows 10 to 20 s after the task's end."""
         return self.kind in ("hastart", "hastop") and not self.error
+
+    @property
+    def was_blocked(self) -> bool:
+        """Whether the task did nothing because its VM was locked, as for a backup, or had left the node."""
+        locked = LOCKED.search(self.error)
+        return locked[1] not in INCOMPLETE_LOCKS if locked else NOT_FOUND.search(self.error) is not None
 
     @property
     def has_storage_lock_error(self) -> bool:

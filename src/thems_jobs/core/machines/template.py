@@ -338,6 +338,8 @@ def _plan_build_steps(
 def _steps_to_seal(platform: Platform, machine: Machine, roles: str) -> list[Step]:
     """Return the remaining steps until a template's role is installed and its machine identity removed."""
     name, limits, steps = machine.name, platform.timeouts, list[Step]()
+    if machine.run.sealed_as_of:
+        return [Step(Action.SEAL, name)]
     baked = machine.image is not None and machine.image.making in (TemplateStage.BAKED, TemplateStage.SEALING)
     if machine.image and machine.image.making is TemplateStage.BAKED and machine.image.roles != roles:
         baked = False  # the roles have changed since

@@ -7,16 +7,18 @@ from dataclasses import replace
 from thems_jobs.clients.proxmox import Resources, VmConfig
 from thems_jobs.clients.ssh import PROBE_TIMEOUT_S
 from thems_jobs.core.facts import ImageStamp, Machine, Promotion, TemplateImage, TemplateStage, Unknown
-from thems_jobs.core.machines.image import list_build_names, list_image_vmids, needs_rebuild
+from thems_jobs.core.machines.image import is_image, list_build_names, list_image_vmids, needs_rebuild, read_image_stamp
 from thems_jobs.core.record import Record
 from thems_jobs.core.schema.platform import Platform
-from thems_jobs.errors import Unreachable
+from thems_jobs.errors import StepFailed, Unreachable
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.inventory.addresses import find_build_address, get_configured_address
 from thems_jobs.ops.inventory.ssh_keys import get_authorized_key, is_revoked
 from thems_jobs.ops.inventory.templates import TemplateCandidate
+from thems_jobs.ops.migrations import find_migrated_vm
 
 CLOUD_INIT_STATUS = ("cloud-init", "status")
+IN_USE = re.compile(r"base volume '.*' is still in use")  # Proxmox's error; nothing has been removed yet
 GIB_IN = {"K": 1024**-2, "M": 1024**-1, "G": 1.0, "T": 1024.0}
 
 
@@ -70,6 +72,36 @@ def find_running_build(
         if task.kind == "qmclone" and task.vmid in sources and locked:
             return {blank.name: replace(begun, vmid=locked[0].vmid, power="copying")}
     return {}
+
+
+def refresh_template_vm(platform: Platform, clients: Clients, machine: Machine) -> Machine:
+    """Return the current state of a build VM or an old template. Raise StepFailed if its pending task has failed.
+
+    A task that a lock or a migration has blocked is forgotten, so that its step is planned again.
+    """
+    if machine.run.task:
+        task = clients.proxmox.fetch_task(machine.run.task)
+        if task.ended_at is None:
+            return machine
+        if machine.template and IN_USE.search(task.error):
+            return machine.updated(task="", power="", in_use="an unmanaged VM still depends on it")
+        if task.error and not task.was_blocked:
+            raise StepFailed(
+                machine.name, f"{task.kind} of VM {machine.vmid} on {task.node} failed: {task.error}.",
+                "Read the task's log in Proxmox, fix the cause and run the same command again.", "task-failed",
+            )  # fmt: skip
+        if machine.power == "copying":
+            return machine.updated(task="", power="")
+        machine = machine.updated(task="", power="")
+    config = clients.proxmox.fetch_config(machine.node, machine.vmid) if machine.vmid else None
+    if config is None and machine.exists and (row := find_migrated_vm(clients, machine.vmid, machine.node)):
+        machine, config = replace(machine, node=row.node), clients.proxmox.fetch_config(row.node, machine.vmid)
+    pool = platform.proxmox.pool  # where it was created; only an administrator can move it elsewhere
+    if machine.template and config and config.is_template:
+        return replace(machine, locked=config.lock)
+    if config is None or config.is_template or not is_image(platform, machine.vmid, pool, config.description):
+        return replace(machine, exists=False, running=False, locked="", power="")
+    return observe_partial_template(clients, machine, config, read_image_stamp(config.description))
 
 
 def observe_partial_template(clients: Clients, machine: Machine, config: VmConfig, stamp: ImageStamp | None) -> Machine:
