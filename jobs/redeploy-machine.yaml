@@ -13,6 +13,11 @@
           default: ""
           trim: true
           description: The VM's name, for example shop-web-2. Every job's report lists the VMs.
+      - string:
+          name: EXCLUDE_NODE
+          default: ""
+          trim: true
+          description: A Proxmox node that must not get the new VM, for example the one with its peer.
       - dry-run
     properties:
       - build-discarder:

@@ -148,6 +148,7 @@ class Machine:
     tags: tuple[str, ...] = ()
     nic: str = ""  # Proxmox's `net0`
     switched_off: tuple[str, ...] = ()  # options that a serving VM needs; see machines/drift.py
+    hazards: tuple[str, ...] = ()  # settings that cost availability; see there too
     additions: tuple[str, ...] = ()  # of administrators, which its replacement will lack
     locked: str = ""
     was_locked: bool = False  # Proxmox had locked it at the last full observation, so others are removed first

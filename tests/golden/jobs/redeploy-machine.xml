@@ -42,6 +42,12 @@ Defined in git: jobs/redeploy-machine.yaml. Changes made here show up as drift i
           <defaultValue/>
           <trim>true</trim>
         </hudson.model.StringParameterDefinition>
+        <hudson.model.StringParameterDefinition>
+          <name>EXCLUDE_NODE</name>
+          <description>A Proxmox node that must not get the new VM, for example the one with its peer.</description>
+          <defaultValue/>
+          <trim>true</trim>
+        </hudson.model.StringParameterDefinition>
         <hudson.model.BooleanParameterDefinition>
           <name>DRY_RUN</name>
           <description>Show the plan, its expected duration and the safety checks. Nothing is changed.</description>

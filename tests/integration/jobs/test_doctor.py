@@ -342,6 +342,18 @@ def test_a_vm_outside_the_address_range_of_its_tier_is_unmanaged(site: Site) -> 
     eventually(named, "the VM is not found", 15)  # /cluster/resources lacks a new VM's name for ten seconds
 
 
+def test_drift_is_a_warning(site: Site) -> None:
+    for vmid, name in ((1100, "shop-web-1"), (1101, "shop-web-2")):
+        stamp = write_stamp(Stamp("shop", name, vmid, "web", Phase.SERVING))
+        made = site.lab.root.nodes("pve1").qemu.post(
+            vmid=vmid, name=name, pool=site.platform.proxmox.pool, memory=16, description=stamp, cpulimit=0.5
+        )
+        assert site.lab.ended(made) == "OK"
+    eventually(lambda: "drift: tier web placement" in site.wrong(), "the placement is not reported", 30)
+    found = site.wrong()["drift: shop-web-1 cpulimit"]
+    assert (found.needed, found.remedy) == (False, "Remove the limit in Proxmox.")
+
+
 def test_a_stopped_clone_is_not_in_the_way_but_a_vm_of_a_removed_tier_is(site: Site) -> None:
     qemu, pool = site.lab.root.nodes("pve1").qemu, site.platform.proxmox.pool
     for vmid, name, stamp in (

@@ -34,6 +34,7 @@ FIELDS: dict[tuple[str, str], tuple[str, dict[str, Any]]] = {
     ("os-rollback", "TIERS"): ("os-rollback", {"tiers": [BAD]}),
     ("provision", "TIERS"): ("provision", {"tiers": [BAD]}),
     ("redeploy-machine", "MACHINE"): ("provision", {"replace": [BAD]}),
+    ("redeploy-machine", "EXCLUDE_NODE"): ("provision", {"exclude-node": BAD}),
     ("restore", "TO"): ("restore", {"to": BAD}),
     ("restore", "BEFORE"): ("restore", {"before": BAD}),
     ("restore", "BACKUP"): ("restore", {"name": BAD}),

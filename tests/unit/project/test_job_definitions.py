@@ -24,7 +24,7 @@ JOBS = {
     "scale-for-event": (["SHOPPERS", "WEB", "DB", "UNTIL", "EVENT", "REASON", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
     "load-test": (["MAX_P95", "MAX_ERRORS", "SCENARIO", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
     "provision": (["TIERS", "EXCLUDE_NODE", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
-    "redeploy-machine": (["MACHINE", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
+    "redeploy-machine": (["MACHINE", "EXCLUDE_NODE", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
     "os-rollback": (["TIERS", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
     "os-upgrade": ([], "H 2 * * *", "PERFORMANCE_OPTIMIZED"),
     "return-to-baseline": ([], "", "PERFORMANCE_OPTIMIZED"),

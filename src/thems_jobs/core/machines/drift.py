@@ -5,10 +5,10 @@ import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 
-from thems_jobs.core.facts import Facts, Machine, Phase, Stamp
+from thems_jobs.core.facts import SWITCHED_OFF, Facts, Machine, Phase, Stamp
 from thems_jobs.core.machines.identity import build_tags, describe_unreachable_vm, has_notes, merge_tags
 from thems_jobs.core.rules import TierUsages
-from thems_jobs.core.schema.platform import Platform, build_hardware_options
+from thems_jobs.core.schema.platform import Platform, Tier, build_hardware_options
 
 # By option of qm.conf(5), which is off unless set: the difference and its consequence.
 SWITCHES = {
@@ -17,7 +17,15 @@ SWITCHES = {
     "agent": "has its guest agent disabled, so its host key cannot be verified",
     "tags": "lacks one of its tags, so it is misjudged while its node is offline",
 }
-_DEVICE = re.compile(r"(?:scsi|virtio|sata|ide|net)\d+")
+# By option of qm.conf(5): settings that may be deliberate, so only a person undoes them.
+HAZARDS = {
+    "link_down": "has its NIC disconnected. Clear Disconnect on its network device in Proxmox",
+    "boot": "has no disk in its boot order, so it stays down after a reboot. Add its disk to Boot Order in Proxmox",
+    "balloon": "can lose memory to its node by ballooning. Raise its minimum memory in Proxmox",
+    "cpulimit": "has a CPU limit below its cores, so it is slower than planned. Remove the limit in Proxmox",
+    "onboot": "is off on purpose, but starts when its node boots. Turn off its Start at boot in Proxmox",
+}
+_DISK, _NIC = re.compile(r"(?:scsi|virtio|sata|ide)\d+"), re.compile(r"net\d+")
 
 
 def list_switched_off(stamp: Stamp, options: Mapping[str, str], tags: Collection[str]) -> tuple[str, ...]:
@@ -25,6 +33,23 @@ def list_switched_off(stamp: Stamp, options: Mapping[str, str], tags: Collection
     on = {key for key in SWITCHES if {"1", "enabled=1"} & {*options.get(key, "").split(",")}}
     on |= {"tags"} if {*build_tags(stamp)} <= {*tags} else set()
     return tuple(key for key in SWITCHES if key not in on and stamp.phase is Phase.SERVING)
+
+
+def list_hazards(tier: Tier, stamp: Stamp, options: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the keys of HAZARDS that apply to a VM's configuration. A `balloon` or `cpulimit` of 0 is off."""
+    order = re.search(r"order=([^,]*)", options.get("boot", ""))
+    found = {
+        "link_down": "link_down=1" in options.get("net0", "").split(","),
+        "boot": order is not None and not {*order[1].split(";")} & {*_list_disks(options)},
+        "balloon": 0 < int(options.get("balloon") or 0) < tier.memory_mib,
+        "cpulimit": 0 < float(options.get("cpulimit") or 0) < tier.cores,
+        "onboot": stamp.phase in SWITCHED_OFF and options.get("onboot") == "1",
+    }
+    return tuple(key for key, applies in found.items() if applies)
+
+
+def _list_disks(options: Mapping[str, str]) -> list[str]:
+    return [key for key in options if _DISK.fullmatch(key) and "media=cdrom" not in options[key]]
 
 
 def build_repaired_options(
@@ -40,13 +65,12 @@ def list_additions(
     platform: Platform, stamp: Stamp, options: Mapping[str, str], tags: Collection[str], *, is_ha_resource: bool
 ) -> tuple[str, ...]:
     """Return what a new VM would lack of a VM with these options; see qm.conf(5)."""
-    devices = [key for key in options if _DEVICE.fullmatch(key) and "media=cdrom" not in options[key]]
     has_firewall = _parse_nic(options.get("net0", ""))["firewall"] == "1"
     found = {
         "HA resource": is_ha_resource,
         "NIC firewall": has_firewall and not platform.tiers[stamp.tier].network.firewall,
-        **{f"NIC {key}": key != "net0" for key in devices if key.startswith("net")},
-        **{f"disk {key}": key not in ("scsi0", "virtio0") for key in devices if not key.startswith("net")},
+        **{f"NIC {key}": key != "net0" for key in options if _NIC.fullmatch(key)},
+        **{f"disk {key}": key not in ("scsi0", "virtio0") for key in _list_disks(options)},
         "snapshots": "parent" in options,
         **{f"tag {tag}": tag not in build_tags(stamp) for tag in merge_tags(platform, stamp, tags)},
         "Notes": has_notes(options.get("description", "")),
@@ -60,7 +84,7 @@ def list_differences(platform: Platform, facts: Facts, usages: TierUsages) -> li
 
 
 def find_drift(platform: Platform, facts: Facts, usages: TierUsages) -> dict[str, str]:
-    """Return the differences of the serving VMs by subject. Each names its consequence, and last its remedy."""
+    """Return the differences of the VMs by subject. Each names its consequence, and last its remedy."""
     found = dict[str, str]()
     for tier in platform.tiers:
         serving = [machine for machine in facts.list_machines(tier) if machine.phase is Phase.SERVING]
@@ -68,6 +92,8 @@ def find_drift(platform: Platform, facts: Facts, usages: TierUsages) -> dict[str
         found |= _check_placement(platform, tier, serving, needed)
         for machine in serving:
             found |= _check_settings(platform, machine)
+        for machine in (*serving, *facts.list_standby(tier), *facts.list_retained(tier)):
+            found |= {f"{machine.name} {key}": f"{machine.name} {HAZARDS[key]}" for key in machine.hazards}
     return found
 
 

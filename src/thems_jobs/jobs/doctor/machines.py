@@ -8,8 +8,9 @@ from pathlib import Path
 from thems_jobs.clients.proxmox import VmRow
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.core.checks import Check, report_next_step, report_unknown, run_guarded
-from thems_jobs.core.facts import Machine, UnmanagedVm
+from thems_jobs.core.facts import Facts, Machine, UnmanagedVm
 from thems_jobs.core.humanize import format_count, format_mib
+from thems_jobs.core.machines.drift import find_drift
 from thems_jobs.core.machines.identity import (
     format_destroy_command,
     get_address,
@@ -26,6 +27,7 @@ from thems_jobs.core.machines.image import (
 from thems_jobs.core.machines.sizing import check_totals, compute_totals
 from thems_jobs.core.machines.template import describe_image_remedy
 from thems_jobs.core.record import Record
+from thems_jobs.core.roles.registry import compute_tier_usages
 from thems_jobs.core.schema.platform import Tier, list_addresses, list_vips
 from thems_jobs.jobs.doctor.cluster import EXPLAIN_NODE, View
 from thems_jobs.ops.clients import Clients
@@ -151,7 +153,16 @@ def check_unmanaged_vms(view: View) -> Iterator[Check]:
         measured = f"Clone tasks died and left {', '.join(f'VM {vm.vmid} on {vm.node}' for vm in dead)}."
         remedy = f"As root, on the node of each: {'; '.join(format_destroy_command(vm.vmid) for vm in dead)}"
         yield Check("failed clones", False, measured, "none: they cannot resume", remedy, needed=False)
+    yield from _check_drift(view, machines)
     yield from run_guarded("additions to VMs", lambda: _check_additions(view, machines), needed=False)
+
+
+def _check_drift(view: View, managed: Mapping[str, Machine]) -> Iterator[Check]:
+    """Warn of the placement and the settings that `status` reports as drift."""
+    facts = Facts(0.0, Record(), machines=managed)
+    for subject, text in find_drift(view.platform, facts, compute_tier_usages(view.platform, facts)).items():
+        measured, _, remedy = text.rpartition(". ")
+        yield Check(f"drift: {subject}", False, f"{measured}.", "as declared", f"{remedy}.", needed=False)
 
 
 def _check_additions(view: View, managed: Mapping[str, Machine]) -> Iterator[Check]:

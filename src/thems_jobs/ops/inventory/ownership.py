@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from thems_jobs.clients.proxmox import Resources, VmConfig, VmRow
 from thems_jobs.core.facts import IDLE, SWITCHED_OFF, Machine, Node, Phase, Stamp, Unknown, UnmanagedVm
-from thems_jobs.core.machines.drift import list_additions, list_switched_off
+from thems_jobs.core.machines.drift import list_additions, list_hazards, list_switched_off
 from thems_jobs.core.machines.identity import (
     NO_STAMP,
     TEMPLATE_TAG,
@@ -221,6 +221,7 @@ def _build_machine(platform: Platform, row: VmRow, config: VmConfig) -> Machine:
         tags=config.tags,
         nic=config.options.get("net0", ""),
         switched_off=list_switched_off(stamp, config.options, config.tags),
+        hazards=list_hazards(platform.tiers[stamp.tier], stamp, config.options),
         additions=list_additions(platform, stamp, config.options, config.tags, is_ha_resource=bool(row.ha_state)),
         locked=config.lock,
         running=row.status == "running",

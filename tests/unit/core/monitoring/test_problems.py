@@ -14,7 +14,7 @@ from thems_jobs.core.certificate import Certificate
 from thems_jobs.core.config_digest import mark_roles_outdated
 from thems_jobs.core.edges.edges import Edge, EdgeFacts
 from thems_jobs.core.facts import EXPIRY_UNKNOWN, Facts, Machine, Phase, Stamp, TemplateImage, Unknown, UnmanagedVm
-from thems_jobs.core.machines.drift import find_drift, list_switched_off
+from thems_jobs.core.machines.drift import find_drift, list_hazards, list_switched_off
 from thems_jobs.core.machines.identity import build_tags
 from thems_jobs.core.monitoring.findings import ExtraStatus, list_findings
 from thems_jobs.core.monitoring.problems import (
@@ -275,6 +275,7 @@ def test_only_a_long_maintenance_is_a_problem() -> None:
     [
         ({"node": "pve1"}, "tier lb placement", "if pve1 fails, the tier lb is down"),
         ({"switched_off": ("onboot",)}, "shop-lb-2 onboot", "stays down after a reboot"),
+        ({"hazards": ("boot",)}, "shop-lb-2 boot", "has no disk in its boot order"),
         ({"memory_mib": 16, "cores": 1}, "shop-lb-2 size", "has only 16 of"),
         ({"nic": "virtio=BC:24:11:00:00:01,bridge=dmz,tag=7"}, "shop-lb-2 NIC", "tag=7 instead of none"),
     ],
@@ -301,6 +302,22 @@ def test_a_single_node_is_no_drift() -> None:
 def test_the_guest_agent_is_read_in_both_notations(agent: str, is_on: bool) -> None:
     stamp, options = Stamp("shop", "shop-lb-1", 1, "lb", Phase.SERVING), {"onboot": "1", "protection": "1"}
     assert list_switched_off(stamp, {**options, "agent": agent}, build_tags(stamp)) == (() if is_on else ("agent",))
+
+
+@pytest.mark.parametrize(
+    ("options", "phase", "found"),
+    [
+        ({"boot": "order=net0;scsi0", "balloon": "0", "cpulimit": "0", "onboot": "1"}, Phase.SERVING, ()),
+        ({"boot": "c", "bootdisk": "scsi0", "net0": "virtio,link_down=0", "cpulimit": "128"}, Phase.READY, ()),
+        ({"boot": "order=ide2;net0"}, Phase.SERVING, ("boot",)),
+        ({"net0": "virtio,bridge=vmbr0,link_down=1"}, Phase.READY, ("link_down",)),
+        ({"balloon": "16", "cpulimit": "0.1"}, Phase.SERVING, ("balloon", "cpulimit")),
+        ({"onboot": "1"}, Phase.KEPT, ("onboot",)),
+    ],
+)
+def test_settings_that_cost_availability_are_found(options: dict[str, str], phase: Phase, found: object) -> None:
+    devices = {"scsi0": "disks:vm-1-disk-0,size=8G", "ide2": "disks:vm-1-cloudinit,media=cdrom"}
+    assert list_hazards(PLATFORM.tiers["lb"], Stamp("shop", "shop-lb-1", 1, "lb", phase), devices | options) == found
 
 
 def test_a_clustered_tier_needs_its_majority_on_the_other_nodes() -> None:
