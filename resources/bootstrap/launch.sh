@@ -45,17 +45,38 @@ start() {
 # validate CHECKOUT [OPTION]: print its errors.
 validate() { (start "$1/${THEMS_PLATFORM_DIRECTORY:-}" validate ${2:+"$2"} >/dev/null) 2>&1; }
 
+# reject NEW OLD ERRORS: say that the jobs use the commit OLD.
+reject() {
+    THEMS_REJECTED=$(printf 'Commit %.8s is invalid, so the jobs use commit %.8s. %.2000s' "$1" "$2" "${3%Nothing was changed.*}")
+    echo "thems-jobs agent: $THEMS_REJECTED" >&2
+}
+
+# For an agent without a copy: fail if it has got an earlier commit, because only that one is valid.
+check_first_commit() {
+    new=$(git -C fetched-platform rev-parse HEAD)
+    errors=$(validate "$PWD/fetched-platform") && return 0
+    for old in $(git -C fetched-platform rev-list --first-parent --skip=1 --max-count=10 HEAD); do
+        git -C fetched-platform checkout --quiet --detach "$old"
+        if validate "$PWD/fetched-platform" >/dev/null; then
+            reject "$new" "$old" "$errors"
+            update platform 8>&-
+            break
+        fi
+    done
+    git -C fetched-platform checkout --quiet --detach "$new"
+    [ -z "$THEMS_REJECTED" ]
+}
+
 # Succeed unless this build has fetched a new commit that is invalid. Then THEMS_REJECTED says why.
 check_commit() {
-    [ -f "$home/platform.complete" ] || return 0
+    [ -f "$home/platform.complete" ] || { check_first_commit; return; }
     old=$(git -C "$home/platform" rev-parse HEAD) new=$(git -C fetched-platform rev-parse HEAD)
     [ "$new" != "$old" ] || return 0
     errors=$(validate "$PWD/fetched-platform") && return 0
     if ! validate "$home/platform" >/dev/null; then # as without a site manifest: only the platform file counts
         errors=$(validate "$PWD/fetched-platform" --print) && return 0
     fi
-    THEMS_REJECTED=$(printf 'Commit %.8s is invalid, so the jobs use commit %.8s. %.2000s' "$new" "$old" "${errors%Nothing was changed.*}")
-    echo "thems-jobs agent: $THEMS_REJECTED" >&2
+    reject "$new" "$old" "$errors"
     return 1
 }
 

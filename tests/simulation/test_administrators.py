@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -18,6 +19,7 @@ from tests.simulation.world_templates import NODES, Ansible
 from tests.support.sampling import WHOLE, seed
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.jobs import scale
+from thems_jobs.output.approval_prompt import format_approval_prompt
 
 
 def test_an_administrator_s_tags_outlast_each_phase() -> None:
@@ -131,6 +133,22 @@ def test_a_replacement_names_what_it_lacks_and_waits_for_ha() -> None:
     assert (outcome.exit, [step.action for step in outcome.steps].count("stop")) == (ExitCode.OK, 1)
     why = {change.machine: change.why for change in outcome.plan.changes}[vm.name]
     assert why.endswith("place in the backup job nightly, HA resource, NIC firewall, disk scsi1, tag dmz, Notes")
+    assert f"{vm.name} loses its place" in format_approval_prompt(replace(outcome, exit=ExitCode.CHANGES))
+
+
+@pytest.mark.parametrize("after_s", [0, 5])
+def test_a_disk_that_is_added_after_the_approval_is_not_destroyed(after_s: float) -> None:
+    schedule = begin()
+    vm = schedule.in_use("web")[0]
+
+    def add_disk() -> None:
+        vm.options["scsi1"], vm.version = "shared:data", vm.version + 1
+
+    schedule.clock.later(after_s, add_disk)
+    outcome = schedule.run(provision_wish(schedule.platform, vm.name))
+    assert outcome
+    assert f"disk scsi1 of {vm.name} is lost" in str(outcome.refusals)
+    assert schedule.world.vms[vm.vmid] is vm
 
 
 def test_provision_turns_options_on_and_keeps_the_rest() -> None:

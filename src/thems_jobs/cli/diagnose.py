@@ -2,6 +2,7 @@
 
 import os
 import sys
+import textwrap
 from typing import Annotated
 
 import typer
@@ -51,7 +52,11 @@ def diagnose(
     for key, value in given.items():  # no value can pass for an option
         words += ["--", value] if key == ARGUMENT else [f"{key}={value}"]
     environment = os.environ | ({"THEMS_PLATFORM": str(invocation.platform_file)} if invocation.platform_file else {})
-    line, lines = [sys.executable, "-u", sys.argv[0], *words], describe_rejected_commit()
+    line = [sys.executable, "-u", sys.argv[0], *words]
+    lines = [
+        textwrap.fill(warning, 100, break_long_words=False, break_on_hyphens=False)
+        for warning in describe_rejected_commit()
+    ]
     with subprocess.Popen(line, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
         for raw in process.stdout or ():
             lines.append(mask_credential_paths(raw.decode(errors="replace").rstrip()))

@@ -38,12 +38,14 @@ def validate(
 ) -> None:
     """Check the configuration files offline.
 
-    Checks the platform file, customizations, the site manifest, its lock file and the event calendar. Reads no secrets.
+    Checks the platform file, the CA certificates beside it, customizations, the site manifest, its lock file and the
+    event calendar. Reads no secrets.
     """
     from thems_jobs.cli.parameters import ScaleOptions, read_scale
     from thems_jobs.config.custom_folder import read_custom
     from thems_jobs.config.json_schema import build_json_schema
-    from thems_jobs.config.platform_file import format_expanded
+    from thems_jobs.config.platform_file import format_expanded, list_own_ca_files
+    from thems_jobs.config.secret_files import check_ca_file
     from thems_jobs.config.site_file import check_folders, get_lock_path, read_lock
 
     if kind not in ("", "platform", "site"):
@@ -77,6 +79,8 @@ def validate(
             "none was found; pass one with --calendar",
         ),
     ]  # fmt: skip
+    for path in list_own_ca_files(platform, Path(invocation.platform_file or "").parent):
+        errors += _check_file("CA certificate", path, lambda file: check_ca_file(file, ""), "")
     if errors:
         raise UsageError("config-invalid", "", errors)
     print("No errors found. Secrets and access were not checked: run `thems-jobs doctor`.")

@@ -156,6 +156,12 @@ def read_ca_expiries(section: object, path: str = "") -> dict[str, float]:
     return expiries
 
 
+def list_own_ca_files(platform: Platform, directory: Path) -> list[Path]:
+    """Return the CA certificates that a platform requires from its own directory, and so from its repository."""
+    named = dict.fromkeys(path for path, label in _walk_required_files(platform) if "CA certificate" in label)
+    return [path for path in named if path.is_relative_to(directory.resolve())]
+
+
 def check_files(platform: Platform) -> None:
     """Read every file that the platform references. Raise UsageError naming each one that is unusable."""
     problems = []

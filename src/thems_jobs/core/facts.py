@@ -311,6 +311,7 @@ class TemplateImage:
     promotion: Promotion = Promotion.DONE
     storage: str = ""  # where its disk is, and those of its clones will be; "" if unknown
     can_link: bool = True  # False if its storage has no linked clones, as thick LVM: each clone copies the whole disk
+    lock: str = ""  # Proxmox's, when it was read; a locked template cannot be cloned
 
     @property
     def build(self) -> str:

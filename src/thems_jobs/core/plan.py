@@ -246,6 +246,7 @@ class Change:
     node: str
     why: str
     waits: str = ""  # the VMs it waits for, and why
+    losses: tuple[str, ...] = ()  # what administrators have added to it; `why` names them too
 
     @property
     def reason(self) -> str:
@@ -320,9 +321,16 @@ class Plan:
         ))  # fmt: skip
 
     @property
+    def lost_disks(self) -> tuple[str, ...]:
+        """The administrators' disks that go with their VMs, as "disk scsi1 of NAME". An approval covers only these."""
+        losses = ((change.machine, loss) for change in self.changes for loss in change.losses)
+        return tuple(sorted(f"{loss} of {machine}" for machine, loss in losses if loss.startswith("disk ")))
+
+    @property
     def digest(self) -> str:
-        """A short hash of `approval_scope` and `customizations`."""
-        return hashlib.sha256("\n".join((*self.approval_scope, *self.customizations)).encode()).hexdigest()[:12]
+        """A short hash of `approval_scope`, `customizations` and `lost_disks`."""
+        text = "\n".join((*self.approval_scope, *self.customizations, *self.lost_disks))
+        return hashlib.sha256(text.encode()).hexdigest()[:12]
 
 
 def find_ready_steps(plan: Plan, in_flight: frozenset[str]) -> list[Step]:

@@ -36,7 +36,8 @@ def format_approval_prompt(outcome: Outcome) -> str:
     estimate = forecast.estimate_plan(plan, outcome.measured)
     assumed = ", partly estimated" if estimate.assumed else ""
     takes = f"It takes about {format_duration(estimate.seconds)}{assumed}" if estimate.seconds else "It takes a moment"
-    sentences = [_changes(plan), *_ready(plan, outcome.measured), *claims, *plan.notes, takes]
+    losses = [f"{change.machine} loses its {', '.join(change.losses)}" for change in plan.changes if change.losses]
+    sentences = [_changes(plan), *losses, *_ready(plan, outcome.measured), *claims, *plan.notes, takes]
     sentences += [_safety(plan, () if outdated else outcome.refusals), *outcome.warnings]
     question = f"{_describe_downtime(plan, outcome.measured)} {question}"
     text = " ".join([question, *(f"{sentence.rstrip('.')}." for sentence in sentences)])

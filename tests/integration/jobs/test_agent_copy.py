@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.simulation.nights import create_certificate
 from thems_jobs import __version__, resources
 
 PLATFORM = resources.find_resource("platforms", "lab.yaml").read_text()
@@ -93,24 +94,28 @@ def test_the_package_has_a_copy_too_and_learns_whether_one_is_stale(tmp_path: Pa
         ("platform.yaml", PLATFORM.replace("maximum:", "maximun:", 1), r"platform.yaml.*line \d+.*maximun"),
         ("platform.yaml", f"{PLATFORM}\n<<<<<<< HEAD\n", r"platform.yaml.*line \d+"),
         ("events.yaml", "events: [", r"events.yaml.*line \d+"),
+        ("ca.pem", "<html>", r"ca.pem: no CA certificate"),
     ],
-    ids=["typo", "merge conflict", "calendar"],
+    ids=["typo", "merge conflict", "calendar", "CA"],
 )
-def test_jobs_keep_the_last_valid_commit_and_say_so(tmp_path: Path, name: str, text: str, error: str) -> None:
+@pytest.mark.parametrize("is_rebuilt", [False, True], ids=["with a copy", "rebuilt agent"])
+def test_jobs_keep_the_last_valid_commit_and_say_so(
+    tmp_path: Path, name: str, text: str, error: str, is_rebuilt: bool
+) -> None:
     checkout, copy = tmp_path / "job" / "fetched-platform", tmp_path / "thems-jobs" / "shop" / "platform"
-    commit(
-        checkout,
-        {"platform.yaml": PLATFORM, "site/site.yaml": "title: Shop\ntheme: storefront\nthemes: {storefront: '*'}"},
-    )
-    launch(tmp_path, "job", "platform -")
+    valid = dict.fromkeys(("ca.pem", "database-ca.pem"), create_certificate())
+    valid |= {"platform.yaml": PLATFORM, "site/site.yaml": "title: Shop\ntheme: storefront\nthemes: {storefront: '*'}"}
+    commit(checkout, valid)
+    if not is_rebuilt:
+        launch(tmp_path, "job", "platform -")
     commit(checkout, {name: text})
     for _ in range(2):
         ended = launch(tmp_path, "job", "platform -", "diagnose", "validate", "--report-dir", str(tmp_path / "report"))
         assert ended.returncode == 0, ended.stderr
-        report = (tmp_path / "report" / "report.html").read_text()
+        report = " ".join((tmp_path / "report" / "report.html").read_text().split())
         assert re.search(rf"Commit \w{{8}} is invalid, so the jobs use commit \w{{8}}.*{error}", report), report
     (checkout / name).unlink()
-    commit(checkout, {"platform.yaml": f"{PLATFORM}# fixed\n"})
+    commit(checkout, valid | {"platform.yaml": f"{PLATFORM}# fixed\n"})
     assert "invalid" not in launch(tmp_path, "job", "platform -").stderr
     assert (copy / "platform.yaml").read_text().endswith("# fixed\n")
 

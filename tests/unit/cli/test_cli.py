@@ -495,7 +495,7 @@ def test_validate_needs_no_secrets_and_lists_every_error(
     monkeypatch.setattr(socket, "socket", None)
     Path("token").unlink()
     code, out, _ = run("validate", "--platform", platform_file)
-    assert (code, out.count("✓"), out.count("not checked:")) == (0, 1, 5)
+    assert (code, out.count("✓"), out.count("not checked:")) == (0, 2, 5)
     Path("site.yaml").write_text("pluginz: {}")
     Path("site.lock.json").write_text("{")
     Path("events.yaml").write_text(f"- {{name: gala, start: 2020-01-01T00:00Z, end: '{LATER}', tiers: {{web: 99}}}}")

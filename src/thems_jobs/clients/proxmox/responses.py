@@ -82,6 +82,12 @@ class VmConfig:
         return next((disk.partition(",")[0] for disk in disks if ":" in disk and "media=cdrom" not in disk), "")
 
     @property
+    def volumes(self) -> list[str]:
+        """The volumes of all its disks."""
+        disks = (value for key, value in self.options.items() if re.fullmatch(r"(scsi|virtio|sata|ide)\d+", key))
+        return [disk.partition(",")[0] for disk in disks if ":" in disk and "media=cdrom" not in disk]
+
+    @property
     def storage(self) -> str:
         """The storage of its first disk, or "" if it has none."""
         return self.volume.partition(":")[0]

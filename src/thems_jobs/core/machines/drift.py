@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from thems_jobs.core.facts import SWITCHED_OFF, Facts, Machine, Phase, Stamp
 from thems_jobs.core.machines.identity import build_tags, describe_unreachable_vm, has_notes, merge_tags
+from thems_jobs.core.roles.registry import RULES
 from thems_jobs.core.rules import TierUsages
 from thems_jobs.core.schema.platform import Platform, Tier, build_hardware_options
 
@@ -23,6 +24,7 @@ HAZARDS = {
     "boot": "has no disk in its boot order, so it stays down after a reboot. Add its disk to Boot Order in Proxmox",
     "balloon": "can lose memory to its node by ballooning. Raise its minimum memory in Proxmox",
     "cpulimit": "has a CPU limit below its cores, so it is slower than planned. Remove the limit in Proxmox",
+    "disks": "has a further disk, which its next OS upgrade destroys. Reassign the disk to another VM in Proxmox",
     "onboot": "is off on purpose, but starts when its node boots. Turn off its Start at boot in Proxmox",
 }
 _DISK, _NIC = re.compile(r"(?:scsi|virtio|sata|ide)\d+"), re.compile(r"net\d+")
@@ -43,6 +45,7 @@ def list_hazards(tier: Tier, stamp: Stamp, options: Mapping[str, str]) -> tuple[
         "boot": order is not None and not {*order[1].split(";")} & {*_list_disks(options)},
         "balloon": 0 < int(options.get("balloon") or 0) < tier.memory_mib,
         "cpulimit": 0 < float(options.get("cpulimit") or 0) < tier.cores,
+        "disks": not RULES[tier.role].keeps_data and len(_list_disks(options)) > 1,
         "onboot": stamp.phase in SWITCHED_OFF and options.get("onboot") == "1",
     }
     return tuple(key for key, applies in found.items() if applies)
@@ -71,6 +74,7 @@ def list_additions(
         "NIC firewall": has_firewall and not platform.tiers[stamp.tier].network.firewall,
         **{f"NIC {key}": key != "net0" for key in options if _NIC.fullmatch(key)},
         **{f"disk {key}": key not in ("scsi0", "virtio0") for key in _list_disks(options)},
+        "start order": "startup" in options,
         "snapshots": "parent" in options,
         **{f"tag {tag}": tag not in build_tags(stamp) for tag in merge_tags(platform, stamp, tags)},
         "Notes": has_notes(options.get("description", "")),
@@ -86,6 +90,8 @@ def list_differences(platform: Platform, facts: Facts, usages: TierUsages) -> li
 def find_drift(platform: Platform, facts: Facts, usages: TierUsages) -> dict[str, str]:
     """Return the differences of the VMs by subject. Each names its consequence, and last its remedy."""
     found = dict[str, str]()
+    for node in (name for name in platform.proxmox.nodes if facts.nodes and name not in facts.nodes):
+        found[f"node {node}"] = f"The cluster has no node {node}, so it gets no VMs. Correct proxmox.nodes"
     for tier in platform.tiers:
         serving = [machine for machine in facts.list_machines(tier) if machine.phase is Phase.SERVING]
         needed = usages[tier].majority or (len(serving) // 2 + 1 if usages[tier].joins else 1)

@@ -81,7 +81,8 @@ def check_unmanaged_vms(facts: Facts, tiers: Collection[str] | None = None) -> l
         else Refusal(
             "unmanaged-vm", f"VM {vm.vmid} ({vm.name})", vm.why,
             "only VMs of this platform in its VMID ranges, names and pool",
-            "It was left alone. Take it out of the pool, with another name and VMID, or change the platform file.",
+            "It was left alone. If it is the platform's own VM, give it its name and pool back. Otherwise take it out "
+            "of the pool, with another name and VMID, or change the platform file.",
         )
         for vm in facts.unmanaged_vms
         if tiers is None or not vm.tier or vm.tier in tiers

@@ -88,7 +88,7 @@ ALERTS = (
     ),
     Alert(
         "Slow pages", "Customers wait: one page in twenty takes {} s or longer",
-        {"p95": 5, "pages": 20}, "See on the dashboard what is busy: thems-jobs dashboard", "shop-overloaded",
+        {"p95": 5, "pages": 20}, "See what is busy: thems-jobs status, or Zabbix's dashboard", "shop-overloaded",
     ),
 )  # fmt: skip
 

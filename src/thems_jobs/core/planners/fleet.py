@@ -297,7 +297,8 @@ def _plan_leaving(
     if _has_fixed_members(platform, machine.tier):
         changes = (Change("rebuild", machine.name, machine.node, "it is destroyed, then cloned with its IP address"),)
     if machine.additions:
-        changes = (replace(changes[0], why=f"{changes[0].why}; it loses its {', '.join(machine.additions)}"),)
+        why = f"{changes[0].why}; it loses its {', '.join(machine.additions)}"
+        changes = (replace(changes[0], why=why, losses=machine.additions),)
     if is_tier_short and counts and machine.phase is not Phase.DRAINING:
         return PlanFragment(changes=changes)
     return PlanFragment(steps, tuple(ordering.order_removal(steps, first if counts else frozenset())), changes)

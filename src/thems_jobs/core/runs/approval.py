@@ -17,7 +17,8 @@ def approve(plan: Plan, by: str, at: float, digest: str) -> Approval:
     up = ({step.target for step in plan.steps if not step.action.about.needs_no_approval} - down - discarded) | made
     claims = {f"{step.target}: {step.note}" for step in plan.steps if step.action is Action.CLAIM}
     changes = {"up": tuple(sorted(up)), "down": tuple(sorted(down)), "claims": tuple(sorted(claims))}
-    return Approval(digest, by, at, changes | ({"custom": plan.customizations} if plan.customizations else {}))
+    optional = {"custom": plan.customizations, "disks": plan.lost_disks}
+    return Approval(digest, by, at, changes | {way: names for way, names in optional.items() if names})
 
 
 def list_temporary_vms(approved: Approval | None) -> frozenset[str]:
@@ -65,8 +66,9 @@ def covers(approved: Approval, plan: Plan) -> bool:
 def _describe_unapproved(approved: Approval, plan: Plan) -> list[str]:
     """Describe each change in the plan that the approval does not cover."""
     now = approve(plan, "", 0, "").changes
-    words = {"up": "{} is added or changed", "down": "{} is removed", "claims": "claim {}"}
-    return [words[way].format(name) for way in words for name in now[way] if name not in approved.changes.get(way, ())]
+    words = {"up": "{} is added or changed", "down": "{} is removed", "claims": "claim {}", "disks": "{} is lost"}
+    new = ((way, name) for way in words for name in now.get(way, ()) if name not in approved.changes.get(way, ()))
+    return [words[way].format(name) for way, name in new]
 
 
 def _describe_edits(approved: Approval, plan: Plan) -> list[str]:

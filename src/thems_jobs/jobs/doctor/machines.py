@@ -141,7 +141,7 @@ def check_unmanaged_vms(view: View) -> Iterator[Check]:
     yield Check(
         "unmanaged VMs", not named, f"These are in the way: {named}." if named else "None is in the way.",
         "no unmanaged VM with the platform's VMIDs or names",
-        "Move or rename them, or change the tiers and ranges in the platform file.",
+        "Give the platform's own VMs their names and pool back. Move or rename others, or change the platform file.",
     )  # fmt: skip
     for vm in (vm for vm in unstamped if vm.remedy):
         yield Check(f"stamp {vm.vmid}", False, f"{vm.name}: {vm.why}.", "a valid stamp", vm.remedy)
@@ -153,8 +153,27 @@ def check_unmanaged_vms(view: View) -> Iterator[Check]:
         measured = f"Clone tasks died and left {', '.join(f'VM {vm.vmid} on {vm.node}' for vm in dead)}."
         remedy = f"As root, on the node of each: {'; '.join(format_destroy_command(vm.vmid) for vm in dead)}"
         yield Check("failed clones", False, measured, "none: they cannot resume", remedy, needed=False)
+    yield from _check_clones(view)
     yield from _check_drift(view, machines)
     yield from run_guarded("additions to VMs", lambda: _check_additions(view, machines), needed=False)
+
+
+def _check_clones(view: View) -> Iterator[Check]:
+    """Warn of administrators' clones that use the IP address of their original, or will when their node boots."""
+    online = {node.name for node in view.resources.nodes.values() if node.online}
+    for vm in view.resources.vms:
+        is_tagged = "thems" in vm.tags and vm.kind == "qemu" and not vm.template and vm.node in online
+        if not is_tagged or resembles_managed_vm(view.platform, vm.vmid, vm.name, vm.pool, ()):
+            continue
+        config = view.proxmox.fetch_config(vm.node, vm.vmid)
+        stamp = read_stamp(config.description) if config else None
+        if not (config and stamp and stamp.platform == view.platform.name and stamp.vmid != vm.vmid):
+            continue
+        may_run = vm.status == "running" or config.options.get("onboot") == "1"
+        if may_run and "link_down=1" not in config.options.get("net0", ""):
+            state = "runs" if vm.status == "running" else "starts when its node boots"
+            measured = f"VM {vm.vmid} ({vm.name}) is a clone of {stamp.machine} with its IP address, and {state}."
+            yield Check(f"clone {vm.vmid}", False, measured, "no second user", "Disconnect its NIC.", needed=False)
 
 
 def _check_drift(view: View, managed: Mapping[str, Machine]) -> Iterator[Check]:

@@ -291,6 +291,11 @@ def test_drift_is_reported_until_it_is_repaired(changes: dict[str, Any], subject
     assert (words in said, "as declared" in said) == (True, False)
 
 
+def test_a_node_that_the_cluster_lacks_is_drift() -> None:
+    platform = replace(PLATFORM, proxmox=replace(PLATFORM.proxmox, nodes=(*PLATFORM.proxmox.nodes, "pve33")))
+    assert [*wrong(SOUND, platform=platform)] == ["drift: node pve33"]
+
+
 def test_a_single_node_is_no_drift() -> None:
     platform = replace(PLATFORM, proxmox=replace(PLATFORM.proxmox, nodes=("pve1",)))
     assert wrong(sound_facts(platform), platform=platform) == {}
@@ -312,6 +317,7 @@ def test_the_guest_agent_is_read_in_both_notations(agent: str, is_on: bool) -> N
         ({"boot": "order=ide2;net0"}, Phase.SERVING, ("boot",)),
         ({"net0": "virtio,bridge=vmbr0,link_down=1"}, Phase.READY, ("link_down",)),
         ({"balloon": "16", "cpulimit": "0.1"}, Phase.SERVING, ("balloon", "cpulimit")),
+        ({"virtio3": "disks:vm-1-disk-1,size=1G"}, Phase.SERVING, ("disks",)),
         ({"onboot": "1"}, Phase.KEPT, ("onboot",)),
     ],
 )
