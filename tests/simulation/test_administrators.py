@@ -10,16 +10,18 @@ import pytest
 from tests.simulation.administrator import play_night
 from tests.simulation.nights import STORAGES, set_up_shop
 from tests.simulation.schedules import ROLES, Schedule, make_platform, provision_wish, scale_wish
-from tests.simulation.session import Faults
+from tests.simulation.session import Faults, Session
 from tests.simulation.simulate import play
 from tests.simulation.test_os_rollback import BACK
 from tests.simulation.test_os_upgrade import begin, done
 from tests.simulation.world import Vm
 from tests.simulation.world_templates import NODES, Ansible
 from tests.support.sampling import WHOLE, seed
+from thems_jobs.cli.notes import add_notes
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.jobs import scale
 from thems_jobs.output.approval_prompt import format_approval_prompt
+from thems_jobs.run.runner import preview
 
 
 def test_an_administrator_s_tags_outlast_each_phase() -> None:
@@ -92,6 +94,18 @@ def test_scaling_waits_for_the_backup_of_a_template(share: float, code: ExitCode
     outcome = scale_for_gala(schedule)
     assert outcome.exit is code, outcome.message
     assert [step.outcome for step in outcome.steps if step.action == "clone"] == ["ok" if share < 1 else "failed"]
+
+
+def test_the_plan_names_a_locked_template_and_copies_one_with_a_further_disk() -> None:
+    schedule = begin()
+    for vm in (vm for vm in schedule.world.vms.values() if vm.template):
+        schedule.world.back_up(vm, 600)
+        vm.options |= {"scsi0": f"shared:base-{vm.vmid}-disk-0", "scsi1": f"shared:vm-{vm.vmid}-disk-1"}
+    wish = provision_wish(schedule.platform, schedule.in_use("web")[0].name)
+    clients = schedule.connect(Session(schedule.world, schedule.chance), schedule.clock)
+    plan, facts = preview(add_notes(wish.job(schedule.platform, clients)))
+    assert "Proxmox has locked template shop-web (backup): add the wait for that." in plan.notes
+    assert not facts.templates["web"][0].can_link
 
 
 def test_scaling_follows_a_template_that_is_migrated() -> None:

@@ -3,8 +3,9 @@
 import json
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -15,6 +16,9 @@ from thems_jobs.errors import UsageError
 from thems_jobs.run.invocation import Invocation
 
 DEFAULT_CALENDAR = Path("events.yaml")  # as in vars/eventCalendar.groovy
+
+if TYPE_CHECKING:
+    from thems_jobs.core.schema.platform import Platform
 
 app = typer.Typer(rich_markup_mode=None)
 
@@ -38,14 +42,12 @@ def validate(
 ) -> None:
     """Check the configuration files offline.
 
-    Checks the platform file, the CA certificates beside it, customizations, the site manifest, its lock file and the
-    event calendar. Reads no secrets.
+    Checks the platform file, its CAs, customizations, the site manifest, its lock file and the calendar, but no secret.
     """
     from thems_jobs.cli.parameters import ScaleOptions, read_scale
     from thems_jobs.config.custom_folder import read_custom
     from thems_jobs.config.json_schema import build_json_schema
-    from thems_jobs.config.platform_file import format_expanded, list_own_ca_files
-    from thems_jobs.config.secret_files import check_ca_file
+    from thems_jobs.config.platform_file import format_expanded
     from thems_jobs.config.site_file import check_folders, get_lock_path, read_lock
 
     if kind not in ("", "platform", "site"):
@@ -78,12 +80,20 @@ def validate(
             "calendar", calendar, lambda path: read_scale(platform, ScaleOptions(calendar=path), "", time.time()),
             "none was found; pass one with --calendar",
         ),
+        *_check_ca_files(platform, Path(invocation.platform_file or "").parent),
     ]  # fmt: skip
-    for path in list_own_ca_files(platform, Path(invocation.platform_file or "").parent):
-        errors += _check_file("CA certificate", path, lambda file: check_ca_file(file, ""), "")
     if errors:
         raise UsageError("config-invalid", "", errors)
     print("No errors found. Secrets and access were not checked: run `thems-jobs doctor`.")
+
+
+def _check_ca_files(platform: "Platform", directory: Path) -> list[str]:
+    """Return the errors of the CA certificates in the platform's directory. Others are not in its repository."""
+    from thems_jobs.config.platform_file import list_own_ca_files
+    from thems_jobs.config.secret_files import check_ca_file
+
+    paths, read = list_own_ca_files(platform, directory), partial(check_ca_file, remedy="")
+    return [error for path in paths for error in _check_file("CA certificate", path, read, "")]
 
 
 def _check_file(title: str, path: Path | None, read: Callable[[Path], object], why_skipped: str) -> list[str]:

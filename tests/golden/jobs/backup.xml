@@ -207,17 +207,38 @@ start() {
 # validate CHECKOUT [OPTION]: print its errors.
 validate() { (start &quot;$1/${THEMS_PLATFORM_DIRECTORY:-}&quot; validate ${2:+&quot;$2&quot;} &gt;/dev/null) 2&gt;&amp;1; }
 
+# reject NEW OLD ERRORS: say that the jobs use the commit OLD.
+reject() {
+    THEMS_REJECTED=$(printf \'Commit %.8s is invalid, so the jobs use commit %.8s. %.2000s\' &quot;$1&quot; &quot;$2&quot; &quot;${3%Nothing was changed.*}&quot;)
+    echo &quot;thems-jobs agent: $THEMS_REJECTED&quot; &gt;&amp;2
+}
+
+# For an agent without a copy: fail if it has got an earlier commit, because only that one is valid.
+check_first_commit() {
+    new=$(git -C fetched-platform rev-parse HEAD)
+    errors=$(validate &quot;$PWD/fetched-platform&quot;) &amp;&amp; return 0
+    for old in $(git -C fetched-platform rev-list --first-parent --skip=1 --max-count=10 HEAD); do
+        git -C fetched-platform checkout --quiet --detach &quot;$old&quot;
+        if validate &quot;$PWD/fetched-platform&quot; &gt;/dev/null; then
+            reject &quot;$new&quot; &quot;$old&quot; &quot;$errors&quot;
+            update platform 8&gt;&amp;-
+            break
+        fi
+    done
+    git -C fetched-platform checkout --quiet --detach &quot;$new&quot;
+    [ -z &quot;$THEMS_REJECTED&quot; ]
+}
+
 # Succeed unless this build has fetched a new commit that is invalid. Then THEMS_REJECTED says why.
 check_commit() {
-    [ -f &quot;$home/platform.complete&quot; ] || return 0
+    [ -f &quot;$home/platform.complete&quot; ] || { check_first_commit; return; }
     old=$(git -C &quot;$home/platform&quot; rev-parse HEAD) new=$(git -C fetched-platform rev-parse HEAD)
     [ &quot;$new&quot; != &quot;$old&quot; ] || return 0
     errors=$(validate &quot;$PWD/fetched-platform&quot;) &amp;&amp; return 0
     if ! validate &quot;$home/platform&quot; &gt;/dev/null; then # as without a site manifest: only the platform file counts
         errors=$(validate &quot;$PWD/fetched-platform&quot; --print) &amp;&amp; return 0
     fi
-    THEMS_REJECTED=$(printf \'Commit %.8s is invalid, so the jobs use commit %.8s. %.2000s\' &quot;$new&quot; &quot;$old&quot; &quot;${errors%Nothing was changed.*}&quot;)
-    echo &quot;thems-jobs agent: $THEMS_REJECTED&quot; &gt;&amp;2
+    reject &quot;$new&quot; &quot;$old&quot; &quot;$errors&quot;
     return 1
 }
 

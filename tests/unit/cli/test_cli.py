@@ -500,7 +500,7 @@ def test_validate_needs_no_secrets_and_lists_every_error(
     Path("site.lock.json").write_text("{")
     Path("events.yaml").write_text(f"- {{name: gala, start: 2020-01-01T00:00Z, end: '{LATER}', tiers: {{web: 99}}}}")
     code, out, err = run("validate", "--platform", platform_file, "--manifest", "site.yaml")
-    assert (code, out.count("✓")) == (2, 1)
+    assert (code, out.count("✓")) == (2, 2)
     assert set(re.findall(r"✗ ([\w.]+):", err)) == {"site.yaml", "site.lock.json", "events.yaml"}
     assert err.endswith("thems-jobs explain config-invalid\n")
 

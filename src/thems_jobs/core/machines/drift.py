@@ -7,7 +7,6 @@ from collections.abc import Collection, Iterator, Mapping
 
 from thems_jobs.core.facts import SWITCHED_OFF, Facts, Machine, Phase, Stamp
 from thems_jobs.core.machines.identity import build_tags, describe_unreachable_vm, has_notes, merge_tags
-from thems_jobs.core.roles.registry import RULES
 from thems_jobs.core.rules import TierUsages
 from thems_jobs.core.schema.platform import Platform, Tier, build_hardware_options
 
@@ -37,7 +36,7 @@ def list_switched_off(stamp: Stamp, options: Mapping[str, str], tags: Collection
     return tuple(key for key in SWITCHES if key not in on and stamp.phase is Phase.SERVING)
 
 
-def list_hazards(tier: Tier, stamp: Stamp, options: Mapping[str, str]) -> tuple[str, ...]:
+def list_hazards(tier: Tier, stamp: Stamp, options: Mapping[str, str], keeps_data: bool = False) -> tuple[str, ...]:
     """Return the keys of HAZARDS that apply to a VM's configuration. A `balloon` or `cpulimit` of 0 is off."""
     order = re.search(r"order=([^,]*)", options.get("boot", ""))
     found = {
@@ -45,7 +44,7 @@ def list_hazards(tier: Tier, stamp: Stamp, options: Mapping[str, str]) -> tuple[
         "boot": order is not None and not {*order[1].split(";")} & {*_list_disks(options)},
         "balloon": 0 < int(options.get("balloon") or 0) < tier.memory_mib,
         "cpulimit": 0 < float(options.get("cpulimit") or 0) < tier.cores,
-        "disks": not RULES[tier.role].keeps_data and len(_list_disks(options)) > 1,
+        "disks": len(_list_disks(options)) > 1 and not keeps_data,  # those are upgraded in place
         "onboot": stamp.phase in SWITCHED_OFF and options.get("onboot") == "1",
     }
     return tuple(key for key, applies in found.items() if applies)

@@ -20,6 +20,7 @@ from thems_jobs.core.machines.identity import (
 )
 from thems_jobs.core.machines.image import is_image
 from thems_jobs.core.record import Record
+from thems_jobs.core.roles.registry import RULES
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.ops.inventory.ssh_keys import get_authorized_key
 
@@ -205,6 +206,7 @@ def _build_machine(platform: Platform, row: VmRow, config: VmConfig) -> Machine:
     """Convert a managed VM's row and configuration to a Machine."""
     stamp = read_stamp(config.description)
     assert stamp is not None  # noqa: S101 - `ownership_problem` requires a stamp
+    tier = platform.tiers[stamp.tier]
     configured = stamp.phase is Phase.SERVING or set(build_tags(stamp)) <= set(config.tags)
     return Machine(
         name=config.name,
@@ -221,7 +223,7 @@ def _build_machine(platform: Platform, row: VmRow, config: VmConfig) -> Machine:
         tags=config.tags,
         nic=config.options.get("net0", ""),
         switched_off=list_switched_off(stamp, config.options, config.tags),
-        hazards=list_hazards(platform.tiers[stamp.tier], stamp, config.options),
+        hazards=list_hazards(tier, stamp, config.options, RULES[tier.role].keeps_data),
         additions=list_additions(platform, stamp, config.options, config.tags, is_ha_resource=bool(row.ha_state)),
         locked=config.lock,
         running=row.status == "running",
