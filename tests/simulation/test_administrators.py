@@ -104,7 +104,7 @@ def test_the_plan_names_a_locked_template_and_copies_one_with_a_further_disk() -
     wish = provision_wish(schedule.platform, schedule.in_use("web")[0].name)
     clients = schedule.connect(Session(schedule.world, schedule.chance), schedule.clock)
     plan, facts = preview(add_notes(wish.job(schedule.platform, clients)))
-    assert "Proxmox has locked template shop-web (backup): add the wait for that." in plan.notes
+    assert "Proxmox has locked template debian (backup): add the wait for that." in plan.notes
     assert not facts.templates["web"][0].can_link
 
 
@@ -135,6 +135,18 @@ def test_a_rollback_waits_for_the_backup_of_a_template() -> None:
     outcome = schedule.run(BACK)
     assert outcome
     assert (outcome.exit, outcome.steps[0].action) == (ExitCode.OK, "revert-template")
+
+
+def test_a_rollback_waits_for_the_backup_of_the_retained_vms() -> None:
+    schedule = begin()
+    old = schedule.in_use("web")
+    done(schedule)
+    for vm in schedule.kept():
+        schedule.world.back_up(vm, 600)
+    outcome = schedule.run(BACK)
+    assert outcome
+    assert outcome.exit is ExitCode.OK, outcome.message
+    assert [vm.vmid for vm in schedule.in_use("web")] == [vm.vmid for vm in old]
 
 
 def test_a_replacement_names_what_it_lacks_and_waits_for_ha() -> None:

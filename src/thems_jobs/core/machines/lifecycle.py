@@ -136,6 +136,12 @@ def get_clone_slot(platform: Platform, tier: str) -> str:
     return f"clone {platform.tiers[tier].template.storage}"
 
 
+def build_unlock_wait(platform: Platform, machine: Machine) -> Wait:
+    """Return the wait for the end of Proxmox's lock on a VM."""
+    doing = "backing it up" if machine.locked == "backup" else f"working on it ({machine.locked})"
+    return Wait(f"Proxmox is {doing}", 5.0, platform.timeouts.proxmox_backup_s)
+
+
 def insert_unlock_wait(
     platform: Platform, facts: Facts, machine: Machine, use: MachineUsage, steps: tuple[Step, ...]
 ) -> tuple[Step, ...]:
@@ -143,10 +149,9 @@ def insert_unlock_wait(
 
     A VM that is being backed up thus keeps its traffic until it can really be removed.
     """
-    reason, deadline_s, closed = "its storage is locked, trying again", 2 * LOCK_PAUSE_S, frozenset({Action.CLONE})
+    waiting, closed = Wait("its storage is locked, trying again", 5.0, 2 * LOCK_PAUSE_S), frozenset({Action.CLONE})
     if machine.is_locked_by_proxmox:
-        doing = "backing it up" if machine.locked == "backup" else f"working on it ({machine.locked})"
-        reason, deadline_s = f"Proxmox is {doing}", platform.timeouts.proxmox_backup_s
+        waiting = build_unlock_wait(platform, machine)
         # If it has its full weight again, undrain only writes the stamp, which the lock blocks.
         closed = LOCKED_OUT | ({Action.UNDRAIN} if _has_full_weight(use) and not use.preferred else set())
     elif machine.run.clone_after <= facts.at:
@@ -155,7 +160,7 @@ def insert_unlock_wait(
     if first is None:
         return steps
     before = frozenset({steps[first - 1].key}) if first else frozenset[str]()
-    wait = Step(Action.AWAIT_UNLOCK, machine.name, before, Wait(reason, 5.0, deadline_s))
+    wait = Step(Action.AWAIT_UNLOCK, machine.name, before, waiting)
     return (*steps[:first], wait, add_predecessors(steps[first], frozenset({wait.key})), *steps[first + 1 :])
 
 

@@ -9,6 +9,7 @@ from dataclasses import replace
 
 from thems_jobs.core.facts import Facts, Machine, Phase, parse_build_time
 from thems_jobs.core.machines.capacity import compute_free_capacity, compute_targets
+from thems_jobs.core.machines.lifecycle import build_unlock_wait
 from thems_jobs.core.plan import Action, Plan, Refusal, Step, add_predecessors
 from thems_jobs.core.planners import predict
 from thems_jobs.core.planners.fleet import add_wake_steps, ignore_config_drift, plan_tiers
@@ -30,12 +31,27 @@ def plan_os_rollback(platform: Platform, facts: Facts, tiers: Sequence[str]) -> 
     back = [tier for tier in tiers if _leaving(facts, tier) or _is_rolled_back(platform, facts, tier)]
     if not back:
         return Plan(refusals=(_no_target_refusal(platform, tiers),))
-    plan = chain_stages(list(_stages(platform, facts, back)))
+    locked = {m.name: m for tier in back for m in facts.list_retained(tier) if m.is_locked_by_proxmox}
+    unlocked = {name: replace(m, locked="", running=False) for name, m in locked.items()}  # vzdump starts it paused
+    plan = chain_stages(list(_stages(platform, replace(facts, machines={**facts.machines, **unlocked}), back)))
+    plan = _await_locks(platform, plan, locked)
     first = frozenset(step.key for step in reverts)
     steps = [add_predecessors(step, first) if step.action in AFTER_TEMPLATE_REVERT else step for step in plan.steps]
     notes = [f"{tier} is unchanged: none of its VMs was replaced recently" for tier in tiers if tier not in back]
     finding = "" if steps else "Nothing to do: the VMs from before the last OS upgrade are serving."
     return replace(plan, steps=(*reverts, *steps), notes=tuple(notes), finding=finding)
+
+
+def _await_locks(platform: Platform, plan: Plan, locked: Mapping[str, Machine]) -> Plan:
+    """Return the plan with a wait before each locked VM is woken."""
+    steps = list[Step]()
+    for step in plan.steps:
+        if step.action is Action.WAKE and step.target in locked:
+            wait = Step(Action.AWAIT_UNLOCK, step.target, step.after, build_unlock_wait(platform, locked[step.target]))
+            steps += [wait, add_predecessors(step, frozenset({wait.key}))]
+        else:
+            steps.append(step)
+    return replace(plan, steps=tuple(steps))
 
 
 def _leaving(facts: Facts, tier: str) -> list[Machine]:

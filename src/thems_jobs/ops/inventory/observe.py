@@ -457,6 +457,8 @@ def _follow_locks(clients: Clients, facts: Facts, scope: RefreshScope) -> Facts:
     rows = {row.vmid: row for row in clients.proxmox.fetch_resources().vms}
     now = {vm.name: replace(vm, locked="") for vm in occupied}
     now |= {vm.name: replace(vm, locked=row.lock, node=row.node) for vm in occupied if (row := rows.get(vm.vmid))}
+    # For its backup, vzdump has started a stopped VM, and stopped it again.
+    now |= {name: replace(vm, running=False) for name, vm in now.items() if vm.phase is Phase.KEPT and not vm.locked}
     return replace(facts, machines={**facts.machines, **now}, locks_at=facts.at)
 
 
