@@ -228,7 +228,7 @@ def test_the_agent_reports_each_disk_and_service(site: Site, disk: Path) -> None
         down.write_text("mariadb.service cron.service\n")
         for unit in ("shop-php@a.service", "apache2.service", "rsyslog.service"):
             (heal / unit).write_text(f'{unit} hung and was "restarted" at 03:12.\n')
-        site.watch.reads(f"the disk {disk} on shop-db-1 is full", 120)
+        site.watch.reads(f"may have seen errors: the disk {disk} on shop-db-1 is full", 120)
         print(f"The full disk was in the chat after {time.time() - began:.0f} s")
         site.watch.reads('on shop-db-1, shop-php@a.service hung and was "restarted" at 03:12', 60)
         site.watch.reads("on shop-db-1, rsyslog.service hung", 60)

@@ -158,16 +158,17 @@ def _discover_disks(template: str) -> Json:
     """Return the rule for a VM's file systems. The agent needs no script for it, so it works on a full disk."""
     key = 'vfs.fs.size["{#FSNAME}",pfree]'
     free, action = f"/{template}/{key}", "Free space on {HOST.HOST}. To find what fills it: sudo du -xh -d2 {#FSNAME}"
-    where = f"{UNNOTICED}: the disk {{#FSNAME}} on {{HOST.HOST}}"
+    where = "the disk {#FSNAME} on {HOST.HOST}"
     full = build_trigger(
         f"{free} full", Kind("Disk {#FSNAME} is full", Severity.HIGH, "disk-full"), f"max({free},#2)<{FULL_PERCENT}",
-        f"{where} is full (less than {FULL_PERCENT} % free)", action,
+        f"{MAYBE_NOTICED}: {where} is full (less than {FULL_PERCENT} % free)", action,
         f"min({free},#2)>{FULL_PERCENT + HYSTERESIS_PERCENT}",
     )  # fmt: skip
     low = build_trigger(
         f"{free} low", Kind("Disk {#FSNAME} is filling up", Severity.WARNING, "disk-full"),
         f"max({free},#20)<{LOW_PERCENT} and min({free},#20)>={FULL_PERCENT}",
-        f"{where} has less than {LOW_PERCENT} % free", action, f"min({free},#2)>{LOW_PERCENT + HYSTERESIS_PERCENT}",
+        f"{UNNOTICED}: {where} has less than {LOW_PERCENT} % free", action,
+        f"min({free},#2)>{LOW_PERCENT + HYSTERESIS_PERCENT}",
     )  # fmt: skip
     item = _build_item(
         template, key, "Free space on {#FSNAME}", **AGENT, value_type="FLOAT", units="%", trigger_prototypes=[full, low]
