@@ -226,7 +226,7 @@ def _observe_tier(
         known = before.machines.get(key) if before else None
         if known and known.run.task:
             machines[key] = known  # being destroyed; `refresh_template_vm` tracks the task
-        elif not old.locked and (known or before is None):  # one that was locked stays out of this run's plan
+        elif not old.locked:
             machines[key] = old.updated(in_use=known.run.in_use) if known else old
     here = is_shared(platform.tiers[tier], resources.storages)
     needed = not templates or (not here and missing > 0)  # a VM will be started from the image
