@@ -8,6 +8,7 @@ import json
 import os
 import subprocess
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -115,7 +116,8 @@ def test_proxies_that_disagree_converge_on_the_active_writer(world: Running) -> 
     weight = "UPDATE mysql_servers SET weight = 5000 WHERE hostname = '10.77.3.12'"
     for statement in (weight, "LOAD MYSQL SERVERS TO RUNTIME", "SAVE MYSQL SERVERS TO DISK"):
         world.order(change=[PAIR[0], statement])
-    eventually(lambda: len({*map(tuple, world.order()["writers"].values())}) == 2, "their writers do not differ", 10)
+    ask = partial(world.order, change=[PAIR[0], "SELECT 1"])  # the fake's monitor runs only after a statement
+    eventually(lambda: len({*map(tuple, ask()["writers"].values())}) == 2, "their writers do not differ", 10)
     used = world.order()["writers"][world.order()["holder"]]
     steps = {step["key"] for step in world.run("provision", "proxy")["steps"]}
     assert f"undrain {used[0]}" in steps
