@@ -26,6 +26,7 @@ def trial(shop: Shop) -> Iterator[Path]:
     plugin.write_text(TRIAL.format(at=shop.machines[1][7:], fake=FAKE_PAYU))
     yield plugin
     plugin.unlink()
+    plugin.with_name("broken.php").unlink(missing_ok=True)
     config.write_text(before)
 
 
@@ -37,7 +38,7 @@ def test_a_payment_through_payu_is_tested(shop: Shop, trial: Path, monkeypatch: 
     monkeypatch.setattr(browser, "STEP_MS", 90_000.0)
     assert faults() == []
     assert (shop.payments()[-1]["status"], shop.payments()[-1]["settled"]) == ("COMPLETED", "1")
-    trial.write_text(trial.read_text() + BROKEN)
+    trial.with_name("broken.php").write_text(f"<?php {BROKEN}")  # OPcache may not see an edit for two seconds
     monkeypatch.setattr(browser, "STEP_MS", 5_000.0)
     assert faults(), "a plugin that breaks payments must be detected"
 
