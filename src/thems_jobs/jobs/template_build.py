@@ -9,7 +9,6 @@ from thems_jobs.clients.ansible import translate_error
 from thems_jobs.clients.proxmox import Resources, VmConfig
 from thems_jobs.core.config_digest import get_roles_digest
 from thems_jobs.core.facts import (
-    INCOMPLETE_LOCKS,
     Facts,
     ImageStamp,
     Machine,
@@ -43,7 +42,7 @@ from thems_jobs.core.schema.platform import (
     build_hardware_options,
     list_addresses,
 )
-from thems_jobs.errors import IdentityMismatch, StepFailed, ThemsError, Transient, VmLocked, VmNotFound
+from thems_jobs.errors import IdentityMismatch, StepFailed, ThemsError, Transient, VmNotFound
 from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables
 from thems_jobs.ops.binaries import provide_binaries
 from thems_jobs.ops.clients import Clients, build_job
@@ -65,6 +64,7 @@ from thems_jobs.ops.inventory.templates import (
 )
 from thems_jobs.ops.migrations import call_on_current_node
 from thems_jobs.ops.packages import compare_packages, distribute_package_list, fetch_latest_update_time
+from thems_jobs.ops.perform import check_unlocked
 
 
 @dataclass(frozen=True)
@@ -279,8 +279,7 @@ def _verify_identity(clients: Clients, machine: Machine) -> tuple[VmConfig, Imag
     stamp = read_image_stamp(config.description)
     if stamp is None or stamp != machine.image or config.is_template != machine.template:
         raise IdentityMismatch(machine.name, f"VM {machine.vmid} is not the expected VM.", "It was not modified.")
-    if config.lock and config.lock not in INCOMPLETE_LOCKS:
-        raise VmLocked(machine.name, config.lock)
+    check_unlocked(machine, config)
     return config, stamp
 
 

@@ -308,11 +308,12 @@ def _verify_identity(platform: Platform, clients: Clients, machine: Machine) -> 
 def _verify_unlocked(platform: Platform, clients: Clients, machine: Machine) -> VmConfig:
     """Verify a VM's identity and return its configuration. Raise VmLocked if Proxmox has locked it."""
     config = _verify_identity(platform, clients, machine)
-    _check_unlocked(machine, config)
+    check_unlocked(machine, config)
     return config
 
 
-def _check_unlocked(machine: Machine, config: VmConfig) -> None:
+def check_unlocked(machine: Machine, config: VmConfig) -> None:
+    """Raise VmLocked if Proxmox has locked a complete VM, for example for a backup."""
     if config.lock and config.lock not in INCOMPLETE_LOCKS:
         raise VmLocked(machine.name, config.lock)
 
@@ -343,7 +344,7 @@ def _enter_phase(
             options["onboot"] = int(phase not in SWITCHED_OFF)
         if machine.run.renewed:  # only now is cloud-init known to be disabled: this changes the instance ID
             options["sshkeys"] = quote(clients.ssh.public_key, safe="")
-        _check_unlocked(machine, config)
+        check_unlocked(machine, config)
         clients.proxmox.configure(machine.node, machine.vmid, config.digest, options)
     return {"stamp": stamp, "digest": "", "renewed": False}
 
