@@ -123,6 +123,7 @@ class Proxmox(fakes.ProxmoxOfRun):
     ) -> str:
         assert vmid not in self.world.vms
         given = {key: str(value) for key, value in options.items()}
+        given["ide2"] = f"{STORAGE}:vm-{vmid}-cloudinit,media=cdrom"  # as Proxmox stores STORAGE:cloudinit
         given["scsi0"] = f"{STORAGE}:vm-{vmid}-disk-0,size={IMAGE_GIB}G"
         self.world.vms[vmid] = Vm(vmid, name, node, pool, description, options=given, created_at=self.world.now())
         return self.world.task(node, "qmcreate", vmid, 1, str)
