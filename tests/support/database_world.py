@@ -126,7 +126,7 @@ class World(Machines):
 
     def settle(self) -> None:
         """Reset the state of powered-off VMs, and fail over the VIP."""
-        for address in [address for address in self.configured if not self.is_on(address)]:
+        for address in [address for address in [*self.configured] if not self.is_on(address)]:  # other threads add
             self.configured.discard(address)
             self.cluster.end(address)
             self.cluster.stopped.discard(address)
@@ -244,10 +244,10 @@ def main() -> None:
             make_template(client, template["name"], template["vmid"])
         put_ssh(layout)
         stand_at_the_edge(world, layout.directory / "door", (80, 8404, 9200))
-        threading.Thread(target=world.settle_always, daemon=True).start()
         for address in (*DATABASES, *PROXIES):
             port = 6032 if address in PROXIES else 3306
             world.wires[address] = wires.serve(partial(world.ask, address), OURS, at=f"{address}:{port}")
+        threading.Thread(target=world.settle_always, daemon=True).start()  # it iterates over the wires
         print("ready", flush=True)
         for line in sys.stdin:
             order = json.loads(line)

@@ -8,6 +8,7 @@ import json
 import os
 import re
 import shutil
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -99,6 +100,15 @@ class LoopbackShop:
         site = {"address": self.address, "key": "k" * 64, "database": database, "mail_relay": "", **self.more}
         site = {"page_cache": True, "page_cache_ttl_s": 3600} | site
         (self.home / "settings.json").write_text(json.dumps(site))
+
+    @contextmanager
+    def pause_purger(self) -> Iterator[None]:
+        """Stop the page cache from polling the shop for purges."""
+        self.purger.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self.purger.send_signal(signal.SIGCONT)
 
     def make_release(self, theme: str = "") -> None:
         """Assemble WordPress, the plugins and the files common to all releases in one folder."""

@@ -28,6 +28,9 @@ pytestmark = [
 ]
 PROGRAM = Path(__file__).parents[2] / "support" / "database_world.py"
 CHANGED = (0, 5)  # 5: no backup is taken before members leave, because none is configured
+SLOW_HANDSHAKES = pytest.mark.load_sensitive(
+    reason="on an overloaded host, the fake members miss the timeout of the TLS handshake"
+)
 
 
 class Running(World):
@@ -81,6 +84,7 @@ THREE = [f"10.77.3.{number}" for number in (11, 12, 13)]
 FIVE = [*THREE, "10.77.3.14", "10.77.3.15"]
 
 
+@SLOW_HANDSHAKES  # in its fixture
 def test_the_tier_is_provisioned_and_a_second_run_has_no_steps(world: Running) -> None:
     world.expect_tables(PAIR, THREE)
     assert world.run("provision", "db", "proxy")["steps"] == []
@@ -101,7 +105,7 @@ def test_a_damaged_backup_is_refused_while_all_members_still_run(world: Running,
     world.expect_tables(PAIR, THREE)
 
 
-@pytest.mark.load_sensitive(reason="on an overloaded host, the fake members miss the timeout of the TLS handshake")
+@SLOW_HANDSHAKES
 def test_each_node_may_be_rebooted_if_it_has_one_member(world: Running) -> None:
     """This platform has only one web server and one load balancer, so those tiers may object."""
     for node in ("pve1", "pve2", "pve3"):

@@ -1,6 +1,5 @@
 """Pages stay cached until WordPress changes them: real WordPress, HAProxy, nginx and thems-purge."""
 
-import signal
 import subprocess
 import time
 from collections.abc import Iterator
@@ -66,15 +65,6 @@ def holding(shop: LoopbackShop) -> Iterator[ThreadPoolExecutor]:
             yield threads
         finally:
             (shop.home / "hold").unlink()
-
-
-@contextmanager
-def cache_away(shop: LoopbackShop) -> Iterator[None]:
-    shop.purger.send_signal(signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        shop.purger.send_signal(signal.SIGCONT)
 
 
 def run_sql(shop: LoopbackShop, statement: str) -> None:
@@ -150,7 +140,7 @@ def test_concurrent_misses_render_once_and_a_purge_is_not_lost_to_them(shop: Loo
 def test_a_cache_that_was_away_catches_up_even_if_the_log_is_gone(shop: LoopbackShop, loss: str) -> None:
     shop.php("update_option('away', 'old');")
     await_text(shop, "/note/away/", "old")
-    with cache_away(shop):
+    with shop.pause_purger():
         shop.php("update_option('away', 'new'); foreach (range(1, 450) as $n) Thems\\PageCache\\append(['p0']);")
         run_sql(shop, loss)
         assert shop.ask("/note/away/").text == "old"

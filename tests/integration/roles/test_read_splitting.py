@@ -315,7 +315,7 @@ def test_a_write_goes_on_after_its_idle_connection_was_closed(site: Site) -> Non
 @pytest.mark.load_sensitive(reason="the drop-in retries for two seconds")
 def test_a_connection_to_the_writer_is_retried_during_a_failover(site: Site) -> None:
     """The proxy closes the first connection, as HAProxy does until it has noticed that the writer is down."""
-    with socket.create_server(("127.0.0.1", 0)) as proxy, ThreadPoolExecutor(1) as pool:
+    with site.shop.pause_purger(), socket.create_server(("127.0.0.1", 0)) as proxy, ThreadPoolExecutor(1) as pool:
         proxy.settimeout(60)
         site.configure(address=f"127.0.0.1:{proxy.getsockname()[1]}", readers="")
         result = pool.submit(site.run, f"return {NODE};")
