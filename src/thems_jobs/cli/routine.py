@@ -95,7 +95,7 @@ def _run_routine(
 
     _preload()
     if rejected := describe_rejected_commit():  # now, not in ten minutes
-        _report_own_problems(platform, invocation, rejected)
+        _report_own_problems(platform, invocation, rejected, has_run_all=True)
         del os.environ["THEMS_REJECTED"]  # or each task would repeat it
     signals, runs, notable = list[int](), list["TaskRun"](), list[tuple[int, str, Path]]()
     with handle_signals(lambda number, _: signals.append(number)):
@@ -121,7 +121,7 @@ def _run_routine(
         print("The reports named above were temporary. --report-dir keeps the notable ones.", file=sys.stderr)
     print(message)
     if not signals:
-        _report_own_problems(platform, invocation, own)
+        _report_own_problems(platform, invocation, own, has_run_all=own == rejected)
     raise typer.Exit(int(code))
 
 
@@ -154,11 +154,13 @@ def _keep_if_notable(run: "TaskRun", folder: Path) -> str:
     return message
 
 
-def _report_own_problems(platform: "Platform", invocation: Invocation, problems: Sequence[str]) -> None:
+def _report_own_problems(
+    platform: "Platform", invocation: Invocation, problems: Sequence[str], *, has_run_all: bool
+) -> None:
     """Log and notify the problems that no task could report, or that there are none: that ends their alerts."""
     from thems_jobs.core.outcome import ExitCode
 
-    code = ExitCode.HALTED if problems else ExitCode.OK
+    code = ExitCode.OK if not problems else ExitCode.DEGRADED if has_run_all else ExitCode.HALTED
     outcome = execute.build_outcome(platform, invocation, code, " ".join(problems) or "All jobs were run.")
     notify_outcome(outcome)
     if platform.logs:
