@@ -24,6 +24,7 @@ log = logging.getLogger(__name__)
 
 LEASE_POLL_S = 5.0
 ENDS_THE_NIGHT = ("shop-down", "lease-lost", "lease-held")  # references
+UPGRADES = (Action.SERVE, Action.UPGRADE)  # the steps that complete a VM's upgrade
 SUCCESS = (ExitCode.OK, ExitCode.DEGRADED)
 
 
@@ -42,6 +43,7 @@ class Night:
     on_step: Callable[[StepRun], None]
     facts: Facts | None = None  # behind the approved plan; None until there is one
     done: list[tuple[str, Outcome]] = field(default_factory=list)  # with its tier
+    upgraded: dict[str, set[str]] = field(default_factory=dict)  # the VMs, by tier whose last rollout has succeeded
 
     def approve(self) -> Outcome:
         """Show the whole plan for approval. Unless that sets `facts`, the returned outcome is the night's."""
@@ -74,6 +76,10 @@ class Night:
         outcome = self._run_in_turn(job, options, is_rollback or options.scheduled)
         if outcome.exit not in SUCCESS:
             log.warning("Tier %s: %s", tier, outcome.message)
+        if job.name == self.overview.name:
+            served = {step.target for step in outcome.steps if step.action in UPGRADES and step.outcome == "ok"}
+            is_kept = outcome.exit in SUCCESS and not is_rollback
+            self.upgraded[tier] = served | self.upgraded.get(tier, set()) if is_kept else set()
         self.done.append((tier, outcome if job.name == self.overview.name else replace(outcome, after=())))
         return outcome
 
@@ -125,13 +131,11 @@ class Night:
     def _judge(self, whole: Outcome, postponed: str) -> tuple[ExitCode, list[str]]:
         """Return the night's exit code, and the sentences of its message."""
         failed, last = {tier: one for tier, one in reversed(self.done) if one.exit not in SUCCESS}, self.done[-1][1]
-        counts = Counter(
-            tier for tier, one in self.done if tier not in failed
-            for _ in {s.target for s in one.steps if s.action in (Action.SERVE, Action.UPGRADE) and s.outcome == "ok"}
-        )  # fmt: skip
+        counts = Counter({tier: len(names) for tier, names in self.upgraded.items() if names})
         tiers = ", ".join(f"{tier} {count}" for tier, count in counts.items())
         upgraded = f"{format_count(counts.total(), 'VM')} upgraded ({tiers})." if counts else ""
-        left = f"Not upgraded: {', '.join(reversed(failed))}." if failed else ""
+        late = [f"{tier} (to the newest packages)" if counts[tier] else tier for tier in reversed(failed)]
+        left = f"Not upgraded: {', '.join(late)}." if failed else ""
         halts = [one for _, one in self.done if one.exit is ExitCode.HALTED]
         if last.exit is ExitCode.ABORTED:
             return last.exit, ["Aborted on request. Run the same command again to continue.", upgraded]
