@@ -261,7 +261,8 @@ class Schedule:
             self.platform.name, name, vmid, tier, Phase.SERVING, format_build("debian", at), ROLES[tier], at, vm.key
         )
         vm.description, vm.tags = write_stamp(stamp), build_tags(stamp)
-        vm.options = {"ipconfig0": f"ip={get_address(self.platform, name)}/16", "cores": "1", "memory": "1024"}
+        vm.options = {"ipconfig0": f"ip={get_address(self.platform, name)}/16", "cores": "1"}
+        vm.options["memory"] = str(self.platform.tiers[tier].memory_mib)
         vm.options |= {"net0": str(build_hardware_options(self.platform.tiers[tier])["net0"])}
         vm.options |= {"onboot": "1", "agent": "enabled=1"}
         vm.running, vm.ready_at, vm.converged = True, at, self.platform.tiers[tier].role

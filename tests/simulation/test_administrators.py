@@ -1,6 +1,7 @@
 """Other people, and Proxmox itself, work on the platform's VMs too."""
 
 import random
+import re
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -154,11 +155,12 @@ def test_a_replacement_names_what_it_lacks_and_waits_for_ha() -> None:
     vm = schedule.in_use("web")[0]
     vm.ha, vm.backup_job, vm.tags, vm.description = "started", "nightly", (*vm.tags, "dmz"), f"{vm.description}\nMine"
     vm.options |= {"net0": f"{vm.options['net0']},firewall=1", "scsi1": "shared:data", "ide2": "none,media=cdrom"}
+    vm.options |= {"sockets": "2", "cores": "8"}
     outcome = schedule.run(provision_wish(schedule.platform, vm.name))
     assert outcome
     assert (outcome.exit, [step.action for step in outcome.steps].count("stop")) == (ExitCode.OK, 1)
     why = {change.machine: change.why for change in outcome.plan.changes}[vm.name]
-    assert why.endswith("place in the backup job nightly, HA resource, NIC firewall, disk scsi1, tag dmz, Notes")
+    assert re.search(r"backup job nightly, HA resource, NIC firewall, cores above \d, disk scsi1, tag dmz, Notes$", why)
     assert f"{vm.name} loses its place" in format_approval_prompt(replace(outcome, exit=ExitCode.CHANGES))
 
 

@@ -250,8 +250,18 @@ def test_a_rollout_is_finished_although_no_new_template_can_be_built(
 
     shop.run(partial(template_build.job, shop.platform, template_build.Parameters(("monitor",), for_upgrade=True)))
     monkeypatch.setattr(type(connect(shop.world).packages), "refresh", refresh)
-    assert run_scheduled_night(shop).exit is ExitCode.DEGRADED
+    outcome = run_scheduled_night(shop)
+    assert (outcome.exit, "1 VM upgraded (monitor 1)" in outcome.message) == (ExitCode.DEGRADED, True)
     assert all(map(shop.world.is_patched, shop.list_serving("monitor")))
+
+
+def test_a_night_skips_a_vm_with_a_further_disk(shop: Shop) -> None:
+    vm, other = shop.list_serving("balancer")
+    vm.options["scsi1"], vm.version = "shared:data", vm.version + 1
+    for _ in range(2):
+        outcome = run_scheduled_night(shop)
+        assert (outcome.exit, f"{vm.name} is skipped" in str(outcome.warnings)) == (ExitCode.DEGRADED, True)
+        assert [one in shop.list_serving("balancer") for one in (vm, other)] == [True, False]
 
 
 def test_a_night_waits_for_the_hourly_update(shop: Shop) -> None:

@@ -99,7 +99,7 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts, besides: Coll
             cleanup = (Step(Action.CLEAR_RESERVATIONS, "record"),) if facts.known_record.intents else ()
             finding, later = f"Skipped: {postponed}.", f"The next run continues: {postponed}."
             return Plan(cleanup, finding=finding, later=later, notes=(finding,) if cleanup else ())
-    skipped = _find_unupgradable(platform, facts, tiers)
+    skipped = _find_unupgradable(platform, facts, tiers) | _find_irreplaceable(facts, tiers)
     if parameters.only:
         skipped |= {name: "" for name in facts.machines if name not in parameters.only}
     if parameters.only_rejected:
@@ -155,6 +155,15 @@ def _find_unupgradable(platform: Platform, facts: Facts, tiers: Sequence[str]) -
                     f"Replace it: thems-jobs provision --replace {machine.name}"
                 )
     return found
+
+
+def _find_irreplaceable(facts: Facts, tiers: Sequence[str]) -> dict[str, str]:
+    """Return the reason, by VM name, for each VM whose replacement would destroy an administrator's disk."""
+    return {
+        vm.name: f"{vm.name} is skipped: its replacement would destroy a further disk. See: thems-jobs explain vm-drift"
+        for tier in tiers for vm in list_outdated(facts, tier)
+        if "disks" in vm.hazards and vm.build not in facts.unpromoted_builds
+    }  # fmt: skip
 
 
 def describe_postponement(platform: Platform, parameters: Parameters, facts: Facts) -> str:

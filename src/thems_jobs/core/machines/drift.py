@@ -20,10 +20,11 @@ SWITCHES = {
 # By option of qm.conf(5): settings that may be deliberate, so only a person undoes them.
 HAZARDS = {
     "link_down": "has its NIC disconnected. Clear Disconnect on its network device in Proxmox",
+    "rate": "has a rate limit on its NIC, so it is slower than planned. Remove the limit in Proxmox",
     "boot": "has no disk in its boot order, so it stays down after a reboot. Add its disk to Boot Order in Proxmox",
     "balloon": "can lose memory to its node by ballooning. Raise its minimum memory in Proxmox",
     "cpulimit": "has a CPU limit below its cores, so it is slower than planned. Remove the limit in Proxmox",
-    "disks": "has a further disk, which its next OS upgrade destroys. Reassign the disk to another VM in Proxmox",
+    "disks": "has a further disk, so OS upgrades skip it. Reassign the disk to another VM in Proxmox",
     "onboot": "is off on purpose, but starts when its node boots. Turn off its Start at boot in Proxmox",
 }
 _DISK, _NIC = re.compile(r"(?:scsi|virtio|sata|ide)\d+"), re.compile(r"net\d+")
@@ -37,10 +38,11 @@ def list_switched_off(stamp: Stamp, options: Mapping[str, str], tags: Collection
 
 
 def list_hazards(tier: Tier, stamp: Stamp, options: Mapping[str, str], keeps_data: bool = False) -> tuple[str, ...]:
-    """Return the keys of HAZARDS that apply to a VM's configuration. A `balloon` or `cpulimit` of 0 is off."""
-    order = re.search(r"order=([^,]*)", options.get("boot", ""))
+    """Return the keys of HAZARDS that apply to a VM's configuration. A `balloon`, `cpulimit` or `rate` of 0 is off."""
+    order, nic = re.search(r"order=([^,]*)", options.get("boot", "")), _parse_properties(options.get("net0", ""))
     found = {
-        "link_down": "link_down=1" in options.get("net0", "").split(","),
+        "link_down": nic.get("link_down") == "1",
+        "rate": float(nic.get("rate") or 0) > 0,
         "boot": order is not None and not {*order[1].split(";")} & {*_list_disks(options)},
         "balloon": 0 < int(options.get("balloon") or 0) < tier.memory_mib,
         "cpulimit": 0 < float(options.get("cpulimit") or 0) < tier.cores,
@@ -67,10 +69,13 @@ def list_additions(
     platform: Platform, stamp: Stamp, options: Mapping[str, str], tags: Collection[str], *, is_ha_resource: bool
 ) -> tuple[str, ...]:
     """Return what a new VM would lack of a VM with these options; see qm.conf(5)."""
-    has_firewall = _parse_nic(options.get("net0", ""))["firewall"] == "1"
+    tier, has_firewall = platform.tiers[stamp.tier], _parse_nic(options.get("net0", ""))["firewall"] == "1"
+    memory = re.search(r"\d+", options.get("memory", ""))  # `[current=]MIB`
     found = {
         "HA resource": is_ha_resource,
-        "NIC firewall": has_firewall and not platform.tiers[stamp.tier].network.firewall,
+        "NIC firewall": has_firewall and not tier.network.firewall,
+        f"memory above {tier.memory_mib} MiB": memory is not None and int(memory[0]) > tier.memory_mib,
+        f"cores above {tier.cores}": int(options.get("cores") or 1) * int(options.get("sockets") or 1) > tier.cores,
         **{f"NIC {key}": key != "net0" for key in options if _NIC.fullmatch(key)},
         **{f"disk {key}": key not in ("scsi0", "virtio0") for key in _list_disks(options)},
         "start order": "startup" in options,
@@ -124,8 +129,12 @@ def _check_settings(platform: Platform, machine: Machine) -> Iterator[tuple[str,
         yield f"{name} size", f"{name} has only {found}. Run thems-jobs provision --replace {name}"
 
 
+def _parse_properties(text: str) -> dict[str, str]:
+    return dict(part.partition("=")[::2] for part in text.split(","))
+
+
 def _parse_nic(text: str) -> dict[str, str]:
     """Return the properties of `net0` that a tier declares. `firewall` is "" if it is off: anyone may turn it on."""
-    found = dict(part.partition("=")[::2] for part in text.split(","))
+    found = _parse_properties(text)
     firewall = "1" if found.get("firewall") == "1" else ""
     return {"bridge": found.get("bridge", "none"), "tag": found.get("tag", "none"), "firewall": firewall}

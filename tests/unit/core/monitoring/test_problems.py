@@ -316,6 +316,7 @@ def test_the_guest_agent_is_read_in_both_notations(agent: str, is_on: bool) -> N
         ({"boot": "c", "bootdisk": "scsi0", "net0": "virtio,link_down=0", "cpulimit": "128"}, Phase.READY, ()),
         ({"boot": "order=ide2;net0"}, Phase.SERVING, ("boot",)),
         ({"net0": "virtio,bridge=vmbr0,link_down=1"}, Phase.READY, ("link_down",)),
+        ({"net0": "virtio,bridge=vmbr0,rate=0.5"}, Phase.SERVING, ("rate",)),
         ({"balloon": "16", "cpulimit": "0.1"}, Phase.SERVING, ("balloon", "cpulimit")),
         ({"virtio3": "disks:vm-1-disk-1,size=1G"}, Phase.SERVING, ("disks",)),
         ({"onboot": "1"}, Phase.KEPT, ("onboot",)),
