@@ -12,7 +12,7 @@
           name: BOOTSTRAP
           default: ""
           trim: true
-          description: The member to bootstrap from. Leave it empty first, to see which one has the newest data.
+          description: The member to bootstrap from. Leave it empty first, to start the VMs and see which has the newest data.
       - dry-run
     properties:
       - build-discarder:

@@ -1,6 +1,6 @@
 /** Bootstrap Galera after a full outage, after approval. See galeraRecover.txt. */
 void call(Map settings = [:]) {
-    themsJob([command: 'galera-recover', approval: true, dryRun: params.DRY_RUN || !params.BOOTSTRAP, parameters: [
+    themsJob([command: 'galera-recover', approval: true, dryRun: params.DRY_RUN, parameters: [
         bootstrap: params.BOOTSTRAP, form: [bootstrap: 'BOOTSTRAP'],
     ]] + settings)
 }

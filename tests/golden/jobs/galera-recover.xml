@@ -38,7 +38,7 @@ Defined in git: jobs/galera-recover.yaml. Changes made here show up as drift in 
       <parameterDefinitions>
         <hudson.model.StringParameterDefinition>
           <name>BOOTSTRAP</name>
-          <description>The member to bootstrap from. Leave it empty first, to see which one has the newest data.</description>
+          <description>The member to bootstrap from. Leave it empty first, to start the VMs and see which has the newest data.</description>
           <defaultValue/>
           <trim>true</trim>
         </hudson.model.StringParameterDefinition>

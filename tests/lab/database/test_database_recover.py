@@ -107,7 +107,8 @@ def test_a_full_crash_is_recovered_by_name_and_without_losing_an_order(tier: Cra
     tier.switch_on(*names[:2])
     left = {r["subject"] for r in tier.refusals("--bootstrap", names[0], "--yes")["refusals"]}
     assert names[2] in left, "a VM that is switched off was not named"
-    tier.switch_on(names[2])
+    started = tier.recover("--yes", exit_code=6)
+    assert (("start", names[2]) in started.steps, "recovery-" in started.said) == (True, True), started
     newest = tier.newest()
     wrong = next(name for name in names if name != newest)
     refused = tier.refusals("--bootstrap", wrong, "--yes")

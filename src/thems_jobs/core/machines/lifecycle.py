@@ -242,7 +242,7 @@ def plan_package_change(
     `action` is UPGRADE or REVERT_PACKAGES. The VM is drained meanwhile, and keeps its data.
     """
     tier, name = uses[machine.tier], machine.name
-    use, steps = tier.get(name), [*_plan_boot(platform, facts, machine, "")]
+    use, steps = tier.get(name), [*plan_boot(platform, facts, machine, "")]
     if action is Action.UPGRADE and machine.phase is Phase.SERVING and not machine.run.prepared:
         steps.append(Step(Action.DOWNLOAD_PACKAGES, name))  # if this fails, it keeps serving
     steps += _plan_drain(platform, facts, tier, machine)
@@ -260,7 +260,7 @@ def plan_package_change(
 
 
 def _find_pending_work(platform: Platform, facts: Facts, tier: TierUsage, machine: Machine, node: str) -> _PendingWork:
-    use, boot = tier.get(machine.name), _plan_boot(platform, facts, machine, node)
+    use, boot = tier.get(machine.name), plan_boot(platform, facts, machine, node)
     unhealthy = machine.health not in ("", "ok")
     outdated = not machine.converged or machine.converged != facts.configurations.get(machine.tier, machine.converged)
     renewed = machine.run.renewed and not boot
@@ -270,7 +270,7 @@ def _find_pending_work(platform: Platform, facts: Facts, tier: TierUsage, machin
     return _PendingWork(boot, outdated or (not renewed and (unhealthy or went_down)), joining, needs_weight)
 
 
-def _plan_boot(platform: Platform, facts: Facts, machine: Machine, node: str) -> tuple[Step, ...]:
+def plan_boot(platform: Platform, facts: Facts, machine: Machine, node: str) -> tuple[Step, ...]:
     """Return the remaining steps until a VM is running and reachable."""
     name, slot, steps = machine.name, get_clone_slot(platform, machine.tier), list[Step]()
     cloning = machine.clone == "cloning" or (machine.exists and machine.locked == "clone")

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from thems_jobs.core.facts import Facts, Machine, Phase, Unknown, parse_machine_number
 from thems_jobs.core.machines import gates
 from thems_jobs.core.machines.identity import list_unreachable_vms
+from thems_jobs.core.machines.lifecycle import plan_boot
 from thems_jobs.core.plan import (
     Action,
     Change,
@@ -81,6 +82,8 @@ def plan(platform: Platform, facts: Facts, confirmed: str) -> Plan:
         return _recovered(platform, facts, settings)
     refusals = gates.check_quorum(facts) + gates.check_record(platform, facts)
     refusals += gates.check_unmanaged_vms(facts, (settings.tier, settings.proxy_tier))
+    if not confirmed and not seen.present and (starts := _plan_starts(platform, facts, seen)).steps:
+        return replace(starts, refusals=(*refusals, *gates.check_nodes(facts, starts.steps)))
     refusals += _check_readable(seen) + _check_has_data(seen, settings) + _check_single_uuid(facts, seen)
     bootstrapped, made = bool(seen.present or seen.coming), PlanFragment()
     if bootstrapped:
@@ -176,7 +179,7 @@ def _check_readable(seen: RecoveryState) -> list[Refusal]:
         Refusal(
             "recovery-unreadable", name, reason.rstrip("."),
             "uuid and seqno of every database node: this one may have the newest orders",
-            remedies.get(reason, "Bring the VM back up, and run the same command again."),
+            remedies.get(reason, "Bring the VM back up: without --bootstrap, galera-recover starts it."),
         )
         for name, reason in seen.unread.items()
     ]  # fmt: skip
@@ -282,6 +285,16 @@ def _check_present_members(
 
 
 # Steps
+
+
+def _plan_starts(platform: Platform, facts: Facts, seen: RecoveryState) -> Plan:
+    """Return the plan that starts the VMs that are switched off, so that their positions can be read."""
+    machines = [facts.machines[name] for name in seen.unread if facts.machines[name].phase is Phase.SERVING]
+    off = [vm for vm in machines if not vm.reachable and (not vm.running or vm.run.task_at)]  # or started by this run
+    steps = [step for vm in off for step in chain(plan_boot(platform, facts, vm, vm.node))]
+    changes = tuple(Change("repair", vm.name, vm.node, "it is switched off, so it is started") for vm in off)
+    note = "Nothing is bootstrapped yet. Galera may recover by itself; if not, this run names the newest data."
+    return Plan(tuple(steps), changes=changes, notes=(note,))
 
 
 def _bootstrap(platform: Platform, facts: Facts, seen: RecoveryState) -> PlanFragment:

@@ -85,6 +85,14 @@ def test_the_plan_says_how_far_each_node_is_behind() -> None:
     ]  # fmt: skip
 
 
+def test_vms_that_are_switched_off_are_started_unless_a_node_is_named() -> None:
+    facts = crashed(stopped(9), Unknown(recovery.NOT_RUNNING), stopped(7))
+    facts = with_machine(facts, "shop-db-2", running=False, ssh_open=False)
+    plan = recovery.plan(PLATFORM, facts, "")
+    assert ([step.key for step in plan.steps], plan.refusals) == (["start shop-db-2", "await-boot shop-db-2"], ())
+    assert ("recovery-unreadable", "shop-db-2") in refusals(facts)
+
+
 def test_only_its_own_bootstrap_in_progress_is_resumed() -> None:
     primary = MemberState(running=True, uuid=UUID, seqno=9, view="member")
     facts = crashed(primary, stopped(8), stopped(7))
