@@ -4,6 +4,7 @@ import random
 import re
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -97,6 +98,18 @@ def test_scaling_waits_for_the_backup_of_a_template(share: float, code: ExitCode
     assert [step.outcome for step in outcome.steps if step.action == "clone"] == ["ok" if share < 1 else "failed"]
 
 
+@pytest.mark.parametrize("locked", [0, 1])
+def test_the_other_copy_of_a_template_is_cloned_during_a_backup(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, locked: int
+) -> None:
+    shop = set_up_shop(tmp_path, monkeypatch, "lab", "shared-thin", has_events=False)
+    copies = [vm for vm in shop.world.vms.values() if vm.name == shop.platform.tiers["web"].template.name]
+    shop.world.back_up(copies[locked], 2 * shop.platform.timeouts.proxmox_backup_s)
+    wish = scale_wish(shop.platform, scale.Parameters({"web": 4}, shop.clock.now() + 86400, "gala", by="anna"))
+    shop.run(partial(wish.job, shop.platform))
+    assert (len(shop.list_serving("web")), copies[locked].lock) == (4, "backup")
+
+
 def test_the_plan_names_a_locked_template_and_copies_one_with_a_further_disk() -> None:
     schedule = begin()
     for vm in (vm for vm in schedule.world.vms.values() if vm.template):
@@ -105,7 +118,7 @@ def test_the_plan_names_a_locked_template_and_copies_one_with_a_further_disk() -
     wish = provision_wish(schedule.platform, schedule.in_use("web")[0].name)
     clients = schedule.connect(Session(schedule.world, schedule.chance), schedule.clock)
     plan, facts = preview(add_notes(wish.job(schedule.platform, clients)))
-    assert "Proxmox has locked template debian (backup): add the wait for that." in plan.notes
+    assert "Proxmox has locked template debian (backup): the run waits until it is unlocked." in plan.notes
     assert not facts.templates["web"][0].can_link
 
 

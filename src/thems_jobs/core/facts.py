@@ -376,6 +376,7 @@ class Facts:
     taken_addresses: Mapping[str, str] = field(default_factory=dict)  # by IP address: what else uses it
     quorate: bool = True
     record_node: str = ""  # where the record VM is
+    record_lock: str = ""  # Proxmox's lock on it, which may be ten seconds old
     ca_expiries: Mapping[str, float] = field(default_factory=dict)  # expiry of each CA, by configuration key
     token_expires_at: float = 0.0  # expiry of the API token or its user; 0: never; or EXPIRY_UNKNOWN
     polled_at: float = 0.0  # when the cluster's tasks were last read

@@ -1,13 +1,14 @@
-"""VMs and templates that an administrator or HA migrates during a run."""
+"""VMs and templates that an administrator or HA migrates during a run, or that a backup locks."""
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 from thems_jobs.clients.proxmox import VmRow
 from thems_jobs.core.facts import Facts, TemplateImage
 from thems_jobs.core.job import StepResult
 from thems_jobs.core.plan import Step
-from thems_jobs.errors import ThemsError, Transient, VmNotFound
+from thems_jobs.errors import ThemsError, Transient, VmLocked, VmNotFound
 from thems_jobs.ops.clients import Clients
 
 
@@ -32,6 +33,21 @@ def follow_migrated_vms(
             learned = {**results[key].learned, "node": row.node, "locked": row.lock}
             results[key] = StepResult(Transient(machine.name, f"it was migrated to {row.node}."), learned)
     return results
+
+
+def clone_any_copy(clients: Clients, facts: Facts, tier: str, node: str, clone: Callable[[TemplateImage], str]) -> str:
+    """Return `clone(template)` for the nearest copy of a tier's template. Raise VmLocked if all are locked.
+
+    Copies on other nodes count only on shared storage, and on healthy nodes: an unhealthy one's storage may hang.
+    """
+    unhealthy = {one.name for one in facts.nodes.values() if one.problem}
+    shared = {storage.name for storage in facts.storages if storage.shared}
+    nearest, *others = sorted(facts.templates[tier], key=lambda one: (one.node != node, one.node in unhealthy))
+    *first, last = [nearest, *(one for one in others if one.storage in shared and one.node not in unhealthy)]
+    for template in first:
+        with suppress(VmLocked):
+            return call_on_current_node(clients, template, clone)
+    return call_on_current_node(clients, last, clone)
 
 
 def call_on_current_node(clients: Clients, template: TemplateImage, call: Callable[[TemplateImage], str]) -> str:

@@ -40,7 +40,7 @@ from thems_jobs.ops import failover, packages
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.converge import converge
 from thems_jobs.ops.effects import Effect, Effects
-from thems_jobs.ops.migrations import call_on_current_node, follow_migrated_vms
+from thems_jobs.ops.migrations import clone_any_copy, follow_migrated_vms
 from thems_jobs.ops.roles.registry import get_effects
 from thems_jobs.ops.roles.vrrp import check_failover
 
@@ -128,18 +128,17 @@ def _clear_reservations(platform: Platform, clients: Clients, facts: Facts, step
 
 def _clone(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
     machine = facts.machines[step.target]
-    unhealthy = {node.name for node in facts.nodes.values() if node.problem}  # their storage may hang
-    template = min(facts.templates[machine.tier], key=lambda one: (one.node != step.node, one.node in unhealthy))
+    build = facts.templates[machine.tier][0].build
     stamp = Stamp(
-        platform.name, machine.name, machine.vmid, machine.tier, Phase.BUILDING, image=template.build, since=facts.at,
+        platform.name, machine.name, machine.vmid, machine.tier, Phase.BUILDING, image=build, since=facts.at,
         temporary=step.note == TEMPORARY,
     )  # fmt: skip
     clone = partial(
         clients.proxmox.clone, vmid=machine.vmid, name=machine.name, pool=platform.proxmox.pool,
-        description=write_stamp(stamp), target_node=step.node, full=not template.can_link,
+        description=write_stamp(stamp), target_node=step.node,
     )  # fmt: skip
     try:
-        task = call_on_current_node(clients, template, clone)
+        task = clone_any_copy(clients, facts, machine.tier, step.node, lambda one: clone(one, full=not one.can_link))
     except StepFailed as error:
         if error.reference != "vmid-taken":
             raise

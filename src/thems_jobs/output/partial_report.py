@@ -48,7 +48,7 @@ class PartialReport:
         now, steps = self._clock.now(), tuple(self._steps.values())
         turn = next((step for step in steps if step.action == Action.AWAIT_TURN and step.outcome == "running"), None)
         if turn or not steps:
-            blocker = f"{turn.target} ({turn.detail})" if turn else "the run lock"
+            blocker = f"{turn.target} ({turn.detail})" if turn else "the run lock, or a lock on the record VM"
             message = f"{WAITING_PREFIX} {blocker}. Nothing has been changed yet; if it has stopped, run it again."
             return replace(self._outcome, ended_at=now, message=message, steps=steps)
         done = len({step.key for step in steps if step.outcome == "ok" and step.action != Action.AWAIT_TURN})

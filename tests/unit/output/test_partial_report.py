@@ -21,7 +21,7 @@ def test_a_waiting_run_names_the_lock_holder(tmp_path: Path, monkeypatch: pytest
     def says(words: str) -> None:
         eventually(lambda: message.exists() and message.read_text().startswith(words), f"it says: {words}", 20)
 
-    says("Waits for the run lock. Nothing has been changed yet")
+    says("Waits for the run lock, or a lock on the record VM. Nothing has been changed")
     why = "scale since 2026-12-01 19:02 UTC"
     turn = StepRun("await-turn anna", Action.AWAIT_TURN, "anna", "", 1, False, clock.now(), detail=why)
     report.on_step(turn)

@@ -117,6 +117,7 @@ def _observe_all(
     rows, unreachable = select_candidate_rows(platform, resources, known)
     same = _unchanged(platform, before, rows) if before else {}
     machines, unmanaged, orphaned = _read_vms(platform, clients, drop_unreachable(known, unreachable), rows, same)
+    record_row = next((row for row in resources.vms if row.vmid == platform.proxmox.record_vmid), None)
     facts = Facts(
         at=clients.clock.now(),
         record=known,
@@ -131,7 +132,8 @@ def _observe_all(
         taken_addresses=before.taken_addresses if before else {},
         quorate=quorate,
         token_expires_at=token_ends_at,
-        record_node=next((row.node for row in resources.vms if row.vmid == platform.proxmox.record_vmid), ""),
+        record_node=record_row.node if record_row else "",
+        record_lock=record_row.lock if record_row else "",
         configurations=clients.configurations,
         ca_expiries=clients.authorities,
         **_read_history(clients, before),
