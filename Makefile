@@ -132,7 +132,7 @@ packages: ## the Debian packages that the lab needs (root)
 	@sh resources/bootstrap/debian-packages.sh python3-venv
 
 packages-dev: ## ... and those that the tests need (root)
-	@sh resources/bootstrap/debian-packages.sh python3-venv age chromium fonts-dejavu-core shellcheck haproxy socat curl \
+	@sh resources/bootstrap/debian-packages.sh python3-venv age chromium fonts-dejavu-core shellcheck ssh-audit haproxy socat curl \
 		maven default-jdk-headless php-bcmath php-cli php-codesniffer php-curl php-fpm php-gd php-imagick icc-profiles-free libgs-common php-mbstring php-mysql php-xml git nginx apache2-bin fuse3 python3-fusepy tcc etcd-server mariadb-server phpunit rsyslog goaccess pebble pdns-server pdns-backend-bind pdns-backend-geoip bind9-dnsutils
 
 packages-bench:

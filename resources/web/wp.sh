@@ -30,8 +30,10 @@ wrap mysqlcheck mariadb-check
 wrap mysqldump mariadb-dump "--single-transaction --skip-add-locks"
 
 install -d -o shop -g shop -m 700 "$folder/home"
-cd "$folder/home"
+sandbox="runuser -u shop --" # until `provision` has installed the real one
+[ -x /usr/local/sbin/thems-sandbox ] && sandbox="thems-sandbox shop"
 # Errors go to standard error, so that they do not end up in an export.
-exec setpriv --reuid=shop --regid=shop --init-groups env -i "HOME=$folder/home" "PATH=$folder/bin:$PATH" USER=shop \
+# shellcheck disable=SC2086
+exec $sandbox env -i -C "$folder/home" "HOME=$folder/home" "PATH=$folder/bin:$PATH" USER=shop \
 	"TERM=${TERM:-dumb}" LANG=C.UTF-8 TMPDIR=/var/tmp PAGER=cat WP_CLI_DISABLE_AUTO_CHECK_UPDATE=1 \
 	php -d display_errors=stderr -d 'error_reporting=E_ALL & ~E_DEPRECATED' "$phar" "--path=$release" "--url=$url" "$@"

@@ -4,13 +4,17 @@ The rules are stateless: for TCP, they filter only the packet that opens a conne
 open connection, and there is no connection tracking table that an event could fill.
 """
 
+import re
 from collections.abc import Iterable
 from ipaddress import IPv4Network, collapse_addresses
 
+from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.roles.registry import RULES
+from thems_jobs.core.roles.store import get_s3_proxy_port
 from thems_jobs.core.rules import Opening, Source
-from thems_jobs.core.schema.platform import ConfigError, Platform, is_network, list_vips, summarize_networks
+from thems_jobs.core.schema.platform import ConfigError, Platform, is_address, is_network, list_vips, summarize_networks
 
+DESTINATION = re.compile(r"([\d.]+(?:/\d+)?)(?::([1-9]\d*))?", re.ASCII)
 SSH = Opening((22,), (Source.CONTROL,), "SSH, keys only")
 ZABBIX_AGENT = Opening((10050,), ("monitor", Source.CONTROL), "Zabbix agent (pre-shared key), for passive checks")
 
@@ -36,6 +40,31 @@ table inet thems {{
     }}
 }}
 """
+# RFC 1918, RFC 6598, link-local (with clouds' metadata services), and multicast
+PRIVATE = ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "169.254.0.0/16", "224.0.0.0/4")
+PROXMOX_PORTS = "8006, 8007"  # Proxmox VE and Backup Server, which often have public IP addresses
+_PHP_EGRESS = """\
+table inet thems {{
+    set php_rejected {{ type ipv4_addr . inet_service; flags dynamic, timeout; timeout 1d; size 1024; }}
+    chain php_reject {{
+        meta l4proto tcp update @php_rejected {{ ip daddr . tcp dport }}
+        meta l4proto tcp counter reject with tcp reset
+        counter reject
+    }}
+    chain php {{
+        oif lo accept
+        tcp flags & (syn | ack) != syn accept comment "open connections"
+        {allowed}
+        ip daddr {closed} goto php_reject
+        ip6 daddr {{ fc00::/7, fe80::/10, ff00::/8 }} goto php_reject
+        tcp dport {{ {proxmox} }} goto php_reject
+    }}
+    chain output {{
+        type filter hook output priority filter; policy accept;
+        meta skuid "shop" jump php
+    }}
+}}
+"""
 
 
 def list_common_openings(platform: Platform) -> list[Opening]:
@@ -57,7 +86,26 @@ def render_rules(platform: Platform, tier: str) -> str:
     ]
     control = _list_control_networks(platform)
     elements = f"elements = {_format_set(control)}; " if control else ""
-    return _TABLE.format(control=elements, openings="\n        ".join(lines))
+    table = _TABLE.format(control=elements, openings="\n        ".join(lines))
+    return table + _render_php_egress(platform, tier) if platform.tiers[tier].role == "web" else table
+
+
+def _render_php_egress(platform: Platform, tier: str) -> str:
+    """Return the rules that keep PHP's account from private IP addresses and the VMs, except for what it needs."""
+    balancing, database = platform.balancing, get_cluster_config(platform)
+    ports = [balancing.port, *([balancing.https.port] if balancing.https else [])]
+    ports += [get_s3_proxy_port(platform)] if platform.store else []
+    needed = [f"{balancing.vip}:{port}" for port in ports] + ([f"{database.vip}:{database.port}"] if database else [])
+    needed += [f"{server}:53" for server in platform.tiers[tier].network.dns or ["0.0.0.0/0"]]
+    if relay := platform.shop.smtp_relay if platform.shop else "":
+        host, _, port = relay.rpartition(":")
+        needed.append(relay if is_address(host) else f"0.0.0.0/0:{port}")
+    allowed = [
+        f"ip daddr {network}{port and f' meta l4proto {{ tcp, udp }} th dport {port}'} accept"
+        for network, _, port in (one.partition(":") for one in (*needed, *platform.firewall.php_destinations))
+    ]
+    closed = _format_set([*map(IPv4Network, PRIVATE), *_list_networks(platform, platform.tiers)])
+    return _PHP_EGRESS.format(allowed="\n        ".join(allowed), closed=closed, proxmox=PROXMOX_PORTS)
 
 
 def _render(platform: Platform, opening: Opening) -> list[str]:
@@ -109,6 +157,10 @@ def validate(platform: Platform) -> list[ConfigError]:
             found.append(ConfigError(f"{path}.port", repr(extra.port), "a port from 1 to 65535"))
         unknown = (tier for tier in extra.tiers if tier not in platform.tiers)
         found += [ConfigError(f"{path}.tiers", repr(tier), f"one of {', '.join(platform.tiers)}") for tier in unknown]
+    for text in platform.firewall.php_destinations:
+        if not (match := DESTINATION.fullmatch(text)) or not is_network(match[1]) or int(match[2] or 1) > 65535:
+            expected = "an IPv4 address or CIDR range with an optional port, such as 10.0.0.5:6379"
+            found.append(ConfigError("firewall.php_destinations", repr(text), expected))
     for path, listed in networks.items():
         wrong = [repr(text) for text in listed if ":" in text or not is_network(text)] if listed else ["none"]
         found += [ConfigError(path, text, "an IPv4 address or CIDR range, such as 192.0.2.0/24") for text in wrong]

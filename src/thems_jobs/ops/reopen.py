@@ -32,7 +32,7 @@ from thems_jobs.ops.clients import Clients, require_database_clients
 from thems_jobs.ops.perform import guard_by_lease
 from thems_jobs.ops.release_history import find_deployment, read_current, record_deployment
 from thems_jobs.ops.roles.web import open_release_archive
-from thems_jobs.ops.shop.php_scripts import build_php_script, read_with_wordpress
+from thems_jobs.ops.shop.php_scripts import PHP, build_php_script, read_with_wordpress
 from thems_jobs.ops.shop.publish import build_install_settings
 from thems_jobs.ops.shop.repository import SiteFiles
 
@@ -176,7 +176,7 @@ def _open_wordpress(platform: Platform, clients: Clients, facts: Facts, is_drill
 
 
 def _run_php(clients: Clients, web: Machine, script: str, arguments: Mapping[str, Any]) -> dict[str, Any]:
-    done = clients.ssh.run(web.address, ["sudo", "-u", "shop", "php"], build_php_script(script, arguments), SCRIPT_S)
+    done = clients.ssh.run(web.address, PHP, build_php_script(script, arguments), SCRIPT_S)
     with suppress(ValueError, TypeError):
         return dict(json.loads(done.output))
     detail = f"WordPress does not run on the restored data: {' '.join(done.error.split())[-200:] or 'no connection'}"

@@ -1,11 +1,12 @@
-"""The firewall of every tier: what web servers and outsiders reach, lock-outs, reboots and foreign tables."""
+"""The firewall of every tier (who reaches what, lock-outs, reboots, foreign tables), PHP's sandbox, and SSH."""
 
 import json
 import shlex
+import socket
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 
 import jinja2
@@ -19,10 +20,13 @@ from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.firewall import render_rules
 from thems_jobs.core.schema.firewall import ExtraPort, FirewallConfig
 from thems_jobs.lab.errors import LabError
+from thems_jobs.lab.layout import API_PORT, ARCHIVE_PORT
+from thems_jobs.netns import use_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
-CONTROL, OUTSIDER = "10.77.0.1", "10.77.200.1"
+CONTROL, OUTSIDER, PUBLIC = "10.77.0.1", "10.77.200.1", "203.0.113.7"
+MAX_EXPOSURE = 3.0  # of systemd-analyze security, from 0 to 10
 # Arguments: source IP ("": any), target, ports. Prints the open ports. A port that drops packets raises a timeout.
 SCAN = """
 import socket, sys
@@ -90,7 +94,8 @@ def test_a_web_server_reaches_only_the_ports_that_the_shop_needs(shop: DatabaseS
 
 
 def test_an_outsider_reaches_only_the_shop_and_extra_ports(shop: DatabaseShop, balancer: Vm) -> None:
-    assert scan(shop, OUTSIDER, balancer) == [22, 80, 8404]  # by default, it may be a control node
+    assert read_platform(shop.layout.platform).firewall.control_networks == ("10.77.0.0/16",)
+    assert scan(shop, OUTSIDER, balancer) == [22, 80, 8404]  # `init` admits the control node's subnet
     load(shop, balancer, "balancer", FirewallConfig((CONTROL,)))
     assert scan(shop, OUTSIDER, balancer) == [80]
     load(shop, balancer, "balancer", FirewallConfig((CONTROL,), (ExtraPort(8404, (OUTSIDER,)),)))
@@ -137,3 +142,61 @@ def test_the_rules_return_after_a_reboot_and_after_debians_service_flushes_them(
     for action in ("start", "reload", "restart", "stop"):
         shop.ssh(vm, f"sudo systemctl {action} nftables")
         eventually(is_closed, f"the rules are gone after a {action} of nftables.service", 30)
+
+
+def scan_as_php(shop: DatabaseShop, address: str, *ports: int) -> list[int]:
+    """Return those of the ports that PHP's account reaches."""
+    command = ["sudo", "thems-sandbox", "shop", "python3", "-c", SCAN, "", address, *map(str, ports)]
+    return list(json.loads(shop.ssh(shop.tier("web")[0], shlex.join(command))))
+
+
+def test_php_reaches_the_internet_and_its_services_but_no_other_private_address(shop: DatabaseShop) -> None:
+    web, platform = shop.tier("web")[0], read_platform(shop.layout.platform)
+    assert platform.database
+    assert platform.database.cluster
+    assert scan_as_php(shop, CONTROL, API_PORT, ARCHIVE_PORT, 25) == [25]
+    assert scan_as_php(shop, platform.database.cluster.vip, 3306) == [3306]
+    assert scan_as_php(shop, platform.balancing.vip, 80) == [80]
+    assert scan_as_php(shop, shop.tier("db")[0].address, 3306, 9200) == []
+    assert f"{CONTROL} . {API_PORT}" in shop.ssh(web, "sudo nft list set inet thems php_rejected")
+    with serving_publicly(shop) as port:
+        assert scan_as_php(shop, PUBLIC, port) == [port]
+    load(shop, web, "web", FirewallConfig(php_destinations=(f"{CONTROL}:{ARCHIVE_PORT}",)))
+    assert scan_as_php(shop, CONTROL, API_PORT, ARCHIVE_PORT) == [ARCHIVE_PORT]
+
+
+@contextmanager
+def serving_publicly(shop: DatabaseShop) -> Iterator[int]:
+    """Listen on a public IP address of the lab's router, and yield the port."""
+    run_on_host(shop, "ip", "address", "add", f"{PUBLIC}/32", "dev", "vmbr0")
+    with use_network(shop.layout.netns):
+        server = socket.create_server((PUBLIC, 0))
+    with server:
+        yield server.getsockname()[1]
+
+
+def test_php_is_sandboxed(shop: DatabaseShop) -> None:
+    web = shop.tier("web")[0]
+    for unit in ("shop-php@1", "php-fpm"):
+        print(verdict := shop.ssh(web, f"systemd-analyze security {unit}").splitlines()[-1])
+        assert float(verdict.partition(": ")[2].split()[0]) <= MAX_EXPOSURE
+    for process in ("/proc/$(systemctl show --value -p MainPID shop-php@1)", "/proc/self"):
+        prefix = "sudo thems-sandbox shop" if "self" in process else ""
+        assert shop.ssh(web, f"{prefix} grep -E '^(NoNewPrivs|Seccomp):' {process}/status").split()[1::2] == ["1", "2"]
+
+
+def test_the_sandbox_passes_arguments_and_exit_codes_and_ends_with_its_caller(shop: DatabaseShop) -> None:
+    web, words = shop.tier("web")[0], ["$HOME", "${a} $$ %n", "", "a\n$\n", ";", "hunter2"]
+    command = ["sudo", "thems-sandbox", "shop", "python3", "-c", "import sys; print(sys.argv[1:]); sys.exit(7)", *words]
+    assert shop.ssh(web, f"{shlex.join(command)}; echo $?") == f"{words}\n7\n"
+    assert "hunter2" not in shop.ssh(web, "sudo journalctl _PID=1")
+    shop.ssh(web, "sudo timeout 3 thems-sandbox shop sleep 777 > /dev/null || true")
+    eventually(lambda: not shop.ssh(web, "pgrep -xf '/usr/bin/sleep 777|sleep 777' || true"), "it still runs", 30)
+
+
+def test_ssh_audit_finds_no_failure(shop: DatabaseShop) -> None:
+    vm = shop.tier("db")[0]
+    shop.ssh(vm, "sudo rm /etc/ssh/sshd_config.d/10-lab.conf && sudo systemctl restart ssh")  # it names algorithms too
+    command = ["nsenter", f"--net={shop.layout.netns}", "ssh-audit", "--no-colors", vm.address]
+    report = subprocess.run(command, capture_output=True, text=True, check=False, timeout=120).stdout
+    assert ("ssh-ed25519" in report, [line for line in report.splitlines() if "[fail]" in line]) == (True, [])

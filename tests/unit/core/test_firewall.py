@@ -52,6 +52,7 @@ def test_an_extra_port_is_open_only_on_its_tiers() -> None:
     ("settings", "path"),
     [
         (FirewallConfig(()), "control_networks"),
+        *((FirewallConfig(php_destinations=(text,)), "php_destinations") for text in ("redis", "10.0.0.1:0", "::1")),
         (FirewallConfig(("2001:db8::/32",)), "control_networks"),
         (FirewallConfig(("192.0.2.1/24",)), "control_networks"),
         (FirewallConfig(extra_ports=(ExtraPort(0, ("192.0.2.1",)),)), "extra_ports[0].port"),
@@ -67,3 +68,11 @@ def test_a_wrong_setting_is_named(settings: FirewallConfig, path: str) -> None:
 def test_web_servers_reach_the_s3_proxy_of_any_store(store: Store) -> None:
     rules = firewall.render_rules(replace(PLATFORM, store=store), "lb")
     assert "tcp dport { 8333 } ip saddr { 10.77.1.11-10.77.1.60 } accept" in rules
+
+
+def test_only_web_servers_filter_php_and_allow_its_listed_destinations() -> None:
+    settings = FirewallConfig(php_destinations=("10.1.0.0/24", "10.2.0.5:6379"))
+    rules = render("web", settings)
+    assert "ip daddr 10.1.0.0/24 accept" in rules
+    assert "ip daddr 10.2.0.5 meta l4proto { tcp, udp } th dport 6379 accept" in rules
+    assert "skuid" not in render("lb", settings)

@@ -30,4 +30,7 @@ class FirewallConfig:
     the jobs use. The platform's own VMs are always excluded."""
     extra_ports: tuple[ExtraPort, ...] = ()
     """Ports to open besides those of the roles."""
+    php_destinations: tuple[str, ...] = ()
+    """Private IPv4 addresses or CIDR ranges that the shop's PHP may connect to, each with an optional `:PORT`. It
+    always reaches the Internet, DNS, the SMTP relay and the platform's own services."""
     __pydantic_config__ = STRICT

@@ -7,7 +7,7 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import Refused, StepFailed, parsing_response
 from thems_jobs.ops.chores.sessions import list_web_servers
 from thems_jobs.ops.clients import Clients
-from thems_jobs.ops.shop.php_scripts import TIMEOUT_S, build_php_script
+from thems_jobs.ops.shop.php_scripts import PHP, TIMEOUT_S, build_php_script
 
 
 def set_maintenance_mode(platform: Platform, clients: Clients, on: bool | None) -> float:
@@ -17,7 +17,7 @@ def set_maintenance_mode(platform: Platform, clients: Clients, on: bool | None) 
     """
     machine = list_web_servers(platform, clients)[0]
     program = build_php_script(resources.find_resource("web", "maintenance.php").read_text(), {"on": on})
-    done = clients.ssh.run(machine.address, ["sudo", "-u", "shop", "php"], program, TIMEOUT_S)
+    done = clients.ssh.run(machine.address, PHP, program, TIMEOUT_S)
     if done.code or not done.output.startswith("{"):
         detail = f"WordPress cannot use its database: {' '.join(done.error.split())[-200:] or 'no connection'}"
         raise StepFailed(machine.name, detail, "See: thems-jobs status")

@@ -13,6 +13,8 @@ from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.monitoring.logs import find_reachable
 
 TIMEOUT_S = 120.0
+# Runs the script on standard input. A web server lacks thems-sandbox until `provision` has updated it.
+PHP = ("sudo", "sh", "-c", "exec $(command -v thems-sandbox || echo runuser -u) shop php")
 
 
 def run_on_web_servers(
@@ -23,7 +25,7 @@ def run_on_web_servers(
     found = find_reachable(platform, clients, platform.balancing.web_tier) if platform.shop else {}
     for address in found.values():
         with suppress(ThemsError):
-            yield clients.ssh.run(address, ["sudo", "-u", "shop", "php"], program, TIMEOUT_S).output
+            yield clients.ssh.run(address, PHP, program, TIMEOUT_S).output
 
 
 def read_with_wordpress(script: str) -> str:

@@ -10,6 +10,7 @@ from thems_vm.web.release.layout import (
     CURRENT,
     PHP,
     RELEASES,
+    SANDBOX,
     SETTINGS,
     SYNC_S,
     USER,
@@ -41,7 +42,7 @@ def migrate(arguments: Namespace) -> Json:
 def reschedule(arguments: Namespace) -> HookWarnings:
     """For a rollback, run the plugins' hooks and restore WP-Cron events. Slow ones go on in the background."""
     php = [*PHP, WORDPRESS, get_folder(arguments.name), "go-back", arguments.undone]
-    unit = ["--unit=thems-go-back", f"--uid={USER}", f"--setenv=THEMS_SITE={SETTINGS}", "--setenv=TMPDIR=/var/tmp"]
+    unit = [f"--unit={SANDBOX}-go-back", f"--uid={USER}", f"--setenv=THEMS_SITE={SETTINGS}", "--setenv=TMPDIR=/var/tmp"]
     GO_BACK_RESULT.unlink(missing_ok=True)
     output = [f"--property=StandardOutput=truncate:{GO_BACK_RESULT}", "--property=StandardError=journal"]
     run_patiently("timeout", GO_BACK_S, "systemd-run", "--collect", "--wait", *output, *unit, *php, ok=(0, 1, 124, 255))

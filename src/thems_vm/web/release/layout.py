@@ -19,6 +19,7 @@ SECRETS = SETTINGS.with_name("constants")  # RELEASE.json has that release's sec
 CURRENT, NEXT, BEFORE = SHOP / "current", SHOP / "next", SHOP / "before"
 LIVE_PHP, STANDBY_PHP = SHOP / "current.sock", SHOP / "next.sock"  # links to shop-1.sock and shop-2.sock
 PHP = ("php", "-dextension=installed_only")  # for running plugin code: blocks execution of uploaded files
+SANDBOX = "thems-sandbox"  # takes an account and a command
 WORDPRESS = Path(sys.argv[0]).resolve().with_name("wordpress.php")  # installed beside this program
 MOUNTS = (sys.executable, WORDPRESS.with_name("thems-mounts"))  # only it may delete a release, which has mounts
 SYNC_S = 20  # how long a switch or a WP-Cron run may move uploads between the buckets

@@ -17,6 +17,7 @@ from thems_vm.web.release.layout import (
     NEXT,
     PAGE_TIMEOUT_S,
     PHP,
+    SANDBOX,
     SETTINGS,
     STAGING_USER,
     SYNC_S,
@@ -40,7 +41,7 @@ def run_wordpress(folder: Path, command: str, data: str = "", user: str = USER, 
     """Run a command of wordpress.php as PHP's account and return its JSON result. Raise CommandFailed on an error."""
     options = RECORD_WRITES if user == STAGING_USER else ()
     program = ["env", f"THEMS_SITE={settings}", "TMPDIR=/var/tmp", *PHP, *options, WORDPRESS, folder, command]
-    output = run_patiently("runuser", "-u", user, "--", *program, given=data, ok=(0, 1))
+    output = run_patiently(SANDBOX, user, *program, given=data, ok=(0, 1))
     result = json.loads(output.splitlines()[-1]) if output.strip() else {"error": "PHP exited without output"}
     if "error" in result:
         raise CommandFailed(f"WordPress: {result['error']}")

@@ -12,13 +12,16 @@
     dest: /etc/localtime
     state: link
 
-- name: Allow only key-based SSH logins, without reverse DNS lookups
+- name: Allow only key-based SSH logins and strong algorithms, without reverse DNS lookups
   ansible.builtin.copy:
     dest: /etc/ssh/sshd_config.d/20-thems.conf
     content: |
       PasswordAuthentication no
       KbdInteractiveAuthentication no
       UseDNS no
+      KexAlgorithms -ecdh-sha2-nistp*,diffie-hellman-group14-*
+      MACs -hmac-sha1*,umac-64*
+      {{ '# The platform file may pin its ECDSA key.' if thems_role | default == 'edge' else 'HostKeyAlgorithms -*ecdsa*' }}
     mode: "0644"
     validate: /usr/sbin/sshd -t -f %s
   notify: Reload sshd

@@ -37,5 +37,10 @@ web_uploads_key: >-
   {{ lookup('file', web_secrets.uploads_key_file) if web_secrets.uploads_key_file is defined
   else ('s3 ' ~ web_site.uploads.user ~ ' ' ~ lookup('file', web_secrets.store_key_file)) | hash('sha256') }}
 web_mail_password: "{{ lookup('file', web_secrets.mail_password_file) }}"
-# WP-CLI needs mariadb-client. Images are converted with the sRGB profile. The last two build installed-only.c.
-web_packages: [apache2, fuse3, icc-profiles-free, mariadb-client, nftables, php-fpm, python3-fusepy, binutils, tcc]
+web_sandboxes:
+  - /etc/systemd/system/shop-php@.service.d
+  - /etc/systemd/system/php{{ web_php_version }}-fpm.service.d
+  - /etc/systemd/system/thems-sandbox-.service.d
+# WP-CLI needs mariadb-client, and thems-sandbox needs dbus. Images are converted with the sRGB profile. The last two
+# build installed-only.c.
+web_packages: [apache2, dbus, fuse3, icc-profiles-free, mariadb-client, nftables, php-fpm, python3-fusepy, binutils, tcc]

@@ -87,6 +87,25 @@
     dest: /usr/sbin/sendmail
     mode: "0755"
 
+- name: Create the drop-in directories of the units that run PHP
+  ansible.builtin.command: mkdir -p {{ web_sandboxes | join(' ') }}
+  args:
+    creates: "{{ web_sandboxes[-1] }}"
+
+- name: Sandbox the units that run PHP
+  ansible.builtin.copy:
+    src: sandbox.conf
+    dest: "{{ item }}/sandbox.conf"
+    mode: "0644"
+  loop: "{{ web_sandboxes }}"
+  notify: Restart the blue-green PHP-FPM instances
+
+- name: Install thems-sandbox
+  ansible.builtin.copy:
+    src: thems-sandbox.sh
+    dest: /usr/local/sbin/thems-sandbox
+    mode: "0755"
+
 - name: Install thems-release and its helpers
   ansible.builtin.copy:
     src: "{{ item.src }}"
@@ -242,6 +261,10 @@
       - unit: php{{ web_php_version }}-fpm.service
         probe: fastcgi:/run/php/health.sock
         settings: |
+          # Debian's unit registers its default socket in /etc, which is read-only in the sandbox.
+          ExecStartPost=
+          ExecStopPost=
+          PrivateTmp=yes
           KillSignal=SIGQUIT
           TimeoutStopSec={{ web_stop_limit_s + 5 }}
           OOMPolicy=continue
