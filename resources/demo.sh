@@ -138,7 +138,7 @@ TEXT
     [ "$code" = 0 ] || { echo "Some requests or orders failed: see above."; exit "$code"; }
 
     say "Done. Visit the shop: $shop"
-    echo "Log in at $shop/wp-admin/ as admin, with the password in $LAB/secrets/administrator-password."
+    echo "Log in at $shop/wp-admin/ as owner, with the password in $LAB/secrets/administrator-password."
     echo "report.html shows what happened. The lab stays up. To continue, run the first of these lines, then any of the others:"
     thems-jobs lab
 }

@@ -8,6 +8,7 @@ title: $host
 core: "*"
 plugins:
   woocommerce: "*"
+  two-factor: "*" # with an SMTP relay, staff need a second factor to log in
   # Your own, or the PayU gateway, from a directory beside this file:
   # thems-payu: {folder: plugins/thems-payu}
 

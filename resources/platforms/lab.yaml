@@ -53,7 +53,7 @@ shop:
   url: http://shop.localhost:8077
   manifest: site/site.yaml
   key_file: shop-key
-  administrator: {name: admin, email: admin@shop.example, password_file: administrator-password}
+  administrator: {name: owner, email: admin@shop.example, password_file: administrator-password}
   cache_folder: releases
   # `thems-jobs lab mail` shows the email that the shop has sent.
   smtp_relay: 10.77.0.1:25

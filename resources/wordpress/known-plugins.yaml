@@ -209,4 +209,7 @@ plugins:
   wp-redis: {name: WP Redis, conflict: object cache}
   wp-file-manager: {name: File Manager, conflict: code editor}
   wp-rollback: {name: WP Rollback, conflict: code editor}
+  jetpack: {name: Jetpack, needs: {xmlrpc: true}, otherwise: WordPress.com cannot reach the shop}
+  woocommerce-services: {name: WooCommerce Tax, needs: {xmlrpc: true}, otherwise: its Jetpack connection may fail}
+  woocommerce-payments: {name: WooPayments, needs: {xmlrpc: true}, otherwise: its Jetpack connection may fail}
   wp-staging: {name: WP Staging, conflict: staging}

@@ -48,7 +48,7 @@ def _init(terminal: Terminal) -> None:
 
 def _deploy(terminal: Terminal) -> None:
     said = " ".join(terminal.run("thems-jobs wordpress-update --yes").split())
-    assert f"log in at {terminal.layout.shop}/wp-admin/ as admin" in said
+    assert f"log in at {terminal.layout.shop}/wp-admin/ as owner" in said
 
 
 def _add_minio(terminal: Terminal) -> None:

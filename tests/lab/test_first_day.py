@@ -43,6 +43,9 @@ def taking_payments(layout: LabLayout) -> Iterator[PayU]:
     with ExitStack() as stack:
         with use_network(layout.netns):
             payu = stack.enter_context(payu_server(ROUTER_ADDRESS))
+        options = json.loads(layout.init_options.read_text())  # the real PayU has a public IP address
+        options["set"].append(f"firewall.php_destinations=['{urlsplit(payu.url).netloc}']")
+        layout.init_options.write_text(json.dumps(options))
         payu.notifies = False  # it could not resolve the shop's name
         payu.open("300746", "EUR")
         settings = json.dumps({"enabled": "yes", "mode": "live", "points_of_sale": describe_keys(payu)})

@@ -44,7 +44,7 @@ class Browser(requests.Session):
         url = f"{self.computer}{path}"
         return self.request(method, url, data=form or None, timeout=30, allow_redirects=False)
 
-    def log_in(self, shop: DatabaseShop, name: str = "admin", password: str = "") -> None:
+    def log_in(self, shop: DatabaseShop, name: str = "owner", password: str = "") -> None:
         """Log in, by default as the administrator, with a nonce for the REST API."""
         self.visit("GET", "/wp-login.php")
         password = password or shop.layout.administrator_password.read_text().strip()
@@ -110,7 +110,7 @@ def install_shop(shop: DatabaseShop, *options: str) -> None:
     written = run_lab("site", "--dir", shop.layout.directory, *options)
     assert written.returncode == 0, written.stderr
     run = shop.run("wordpress-update", "--yes")
-    assert f"log in at {shop.layout.shop}/wp-admin/ as admin" in " ".join(run.said.split())
+    assert f"log in at {shop.layout.shop}/wp-admin/ as owner" in " ".join(run.said.split())
 
 
 def edit(shop: DatabaseShop, version: str, more: str = "") -> Path:

@@ -67,6 +67,8 @@ def render_plugins() -> str:
     known = read_known_plugins()
     plugins = sorted(known.plugins.items(), key=lambda item: item[1].name.lower())
     tested = [(f"{one.name} (`{slug}`)", one.version, one.tried, _judge(one)) for slug, one in plugins if one.tried]
+    untried = [(slug, one) for slug, one in plugins if one.needs and not one.tried]
+    tested += [(f"{one.name} (`{slug}`)", "", "not run", _judge(one).strip()) for slug, one in untried]
     names = [(one.conflict, one.name if one.tried else f"{one.name} (not run)") for _, one in plugins]
     conflicts = [
         (kind, ", ".join(name for of, name in names if of == kind), conflict.reason, conflict.instead)

@@ -123,10 +123,10 @@ class LoopbackShop:
         write_bundled_files(self.release)
         self.wear(theme or ("storefront" if WOOCOMMERCE else "twentytwentythree"))
 
-    def wear(self, theme: str) -> None:
-        """Write the manifest with another theme."""
+    def wear(self, theme: str, **more: Any) -> None:
+        """Write the manifest with another theme, and further keys."""
         plugins = ["woocommerce/woocommerce.php" if WOOCOMMERCE else "thems-shop/thems-shop.php"]
-        told = {"plugins": plugins, "stylesheet": theme, "template": theme, "pages": ["/"]}
+        told = {"plugins": plugins, "stylesheet": theme, "template": theme, "pages": ["/"], **more}
         (self.release / ".release.json").write_text(json.dumps(told))
 
 

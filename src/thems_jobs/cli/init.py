@@ -52,6 +52,9 @@ def init(
     bridge: Annotated[str, _text("NAME", "Bridge or VNet. [default: the one with the block's subnet]")] = "",
     node: Annotated[list[str] | None, _text("NAME", "Use only this node; repeatable. [default: all]")] = None,
     dns: Annotated[list[str] | None, _text("IP", "The VMs' DNS server; repeatable. [default: the nodes']")] = None,
+    control_network: Annotated[
+        list[str] | None, _text("CIDR", "May reach the VMs' SSH; repeatable. [default: this host's subnet]")
+    ] = None,
     image: Annotated[str, _text("VOLUME", "A cloud image on the nodes. [default: download Debian 13]")] = "",
     image_mirror: Annotated[str, _text("URL", "A mirror of Debian 13's cloud images.")] = "",
     without: Annotated[list[str] | None, _text("PART", "Leave out https, store or monitoring; repeatable.")] = None,
@@ -73,10 +76,8 @@ def init(
     from thems_jobs.jobs import init as job
     from thems_jobs.ops.init.discovery import discover
 
-    nodes, servers, parts, keys = (tuple(values or ()) for values in (node, dns, without, settings))
-    answers = job.Answers(
-        domain, email, addresses, size, storage, backups, name, bridge, nodes, servers, image, parts, keys
-    )
+    nodes, servers, *lists = (tuple(values or ()) for values in (node, dns, without, settings, control_network))
+    answers = job.Answers(domain, email, addresses, size, storage, backups, name, bridge, nodes, servers, image, *lists)
     path, mirror = (invocation.platform_file or DEFAULT_PLATFORM).absolute(), (image_mirror or MIRROR).rstrip("/")
     login = prompts.LoginOptions(url, user, password_file, fingerprint, ca_file)
     existing = job.read_draft(path, answers) if path.exists() else None

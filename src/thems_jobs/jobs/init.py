@@ -35,10 +35,11 @@ from thems_jobs.core.times import is_zone
 from thems_jobs.core.validation import ENDPOINT
 from thems_jobs.errors import UsageError
 from thems_jobs.ops.init import steps
-from thems_jobs.ops.init.discovery import Cluster, fetch_resources, probe_addresses
+from thems_jobs.ops.init.discovery import Cluster, fetch_resources, find_own_subnets, probe_addresses
 from thems_jobs.ops.init.steps import SetupStep
 
 DEFAULT_NAME = "shop"
+FIRST_ACCOUNT = "owner"  # password guessers try admin
 PROXMOX_CA = f"{preset.CERTIFICATES}/proxmox-ca.pem"
 IGNORED = (f"/{preset.SECRETS}/", f"/{preset.BACKUPS}/", "/releases/")
 HEADER = """\
@@ -74,6 +75,7 @@ class Answers:
     image: str = ""
     without: tuple[str, ...] = ()
     set: tuple[str, ...] = ()
+    control_network: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -191,10 +193,13 @@ def choose_free_network(text: str, answers: Answers, cluster: Cluster) -> Networ
     network = choices.choose_network(choices.parse_block(text), choices.select_bridges(cluster.bridges, answers.bridge))
     addresses = list_addresses(network)
     known = {address: cluster.addresses[address] for address in addresses if address in cluster.addresses}
-    is_simulated = any(setting.startswith("reach.simulated=") for setting in answers.set)
-    if taken := known or ({} if is_simulated else probe_addresses(addresses)):
+    if taken := known or ({} if _is_simulated(answers) else probe_addresses(addresses)):
         raise ValueError(choices.describe_conflicts(taken))
     return network
+
+
+def _is_simulated(answers: Answers) -> bool:
+    return any(setting.startswith("reach.simulated=") for setting in answers.set)
 
 
 def draft_platform(answers: Answers, cluster: Cluster, path: Path, mirror: str) -> Draft:
@@ -239,8 +244,10 @@ def _build_settings(answers: Answers, cluster: Cluster, network: Network, mirror
             "endpoints": [*cluster.endpoints], "nodes": [*cluster.nodes],
             **({"ca_file": PROXMOX_CA} if cluster.ca else {}),
         },
-        "shop": {"url": url, "administrator": {"email": answers.email}},
+        "shop": {"url": url, "administrator": {"name": FIRST_ACCOUNT, "email": answers.email}},
     }  # fmt: skip
+    if control := answers.control_network or (() if _is_simulated(answers) else find_own_subnets(network)):
+        settings["firewall"] = {"control_networks": [*control]}
     for setting in answers.set:
         settings = preset.merge(settings, _parse_setting(setting))
     return settings

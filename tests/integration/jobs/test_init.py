@@ -197,6 +197,14 @@ def test_all_backups_and_the_audit_log_go_to_the_directory_that_was_named(site: 
     assert list_agent_only(platform, site.folder) == []
 
 
+def test_ssh_is_limited_to_the_control_networks_and_the_first_account_is_not_admin(site: Site) -> None:
+    assert "expected an IPv4 address" in " ".join(site.init("--control-network", "office", exit_code=2).split())
+    site.init("--control-network", "192.0.2.0/24")
+    platform = read_platform(site.folder / "platform.yaml", {})
+    assert platform.shop
+    assert (platform.firewall.control_networks, platform.shop.administrator.name) == (("192.0.2.0/24",), "owner")
+
+
 def test_a_secret_is_never_replaced(tmp_path: Path) -> None:
     write_file(tmp_path / "key", "first", private=True)
     with pytest.raises(StepFailed):

@@ -86,6 +86,7 @@ CALL = """<methodCall><methodName>wp.getPosts</methodName><params><param><value>
 
 
 def test_staff_are_not_rate_limited_on_xml_rpc(shop: LoopbackShop, key: tuple[str, str]) -> None:
+    shop.wear(json.loads((shop.release / ".release.json").read_text())["template"], xmlrpc=True)
     anna = [shop.ask("/xmlrpc.php", "POST", "192.0.2.3", data=CALL.format(number, *key)) for number in range(24)]
     assert {answer.status_code for answer in anna} == {200}
     assert "faultCode" not in anna[-1].text

@@ -67,6 +67,10 @@ def format_setting(key: str, value: Any) -> str:
 def _find_missing(site: Manifest, needs: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
     """Yield the needed (key, value) that the manifest lacks. Only names count, and a directory covers those in it."""
     for key, value in needs.items():
-        present = [f"{name.strip('/')}/" for name in getattr(site, key)]
-        if not all(f"{name}/".startswith(tuple(present)) for name in value):
+        if isinstance(value, bool):
+            is_present = getattr(site, key) == value
+        else:
+            present = tuple(f"{name.strip('/')}/" for name in getattr(site, key))
+            is_present = all(f"{name}/".startswith(present) for name in value)
+        if not is_present:
             yield key, value

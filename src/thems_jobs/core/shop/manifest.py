@@ -83,6 +83,8 @@ class Manifest:
     servers. `local`: on each VM's disk, and lost with it."""
     public_upload_directories: tuple[str, ...] = ()
     """Directories in `wp-content/uploads` whose documents anyone may download, such as `guides`."""
+    xmlrpc: bool = False
+    """Whether `/xmlrpc.php` responds. Jetpack needs it."""
     smoke_test_pages: tuple[str, ...] = ("/",)
     """URL paths that each web server must render before it activates a new release."""
     min_release_age_hours: float = 0.0

@@ -9,17 +9,21 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
+from ipaddress import IPv4Address, IPv4Network
+from pathlib import Path
 from urllib.parse import urlsplit
 
 from thems_jobs.clients.proxmox import Resources, VmRow
 from thems_jobs.clients.proxmox.admin import PORT, ProxmoxAdmin, fetch_fingerprint
 from thems_jobs.core.facts import NodeDegradation
 from thems_jobs.core.init_choices import Bridge, Member
+from thems_jobs.core.schema.platform import Network, list_addresses
 from thems_jobs.errors import Refused, Unreachable, UsageError
 from thems_jobs.tls import create_context
 
 MIN_VERSION = 9
 MAX_ENDPOINTS = 5
+MIN_PREFIX = 8  # a shorter route without a gateway is a VPN's default route
 PROBE_PORTS, PROBE_S = (22, 80, 443), 1.5
 # What `init` needs on the path /. An administrator has them all.
 PRIVILEGES = (
@@ -166,6 +170,24 @@ def probe_addresses(addresses: Sequence[str]) -> dict[str, str]:
     refusing = {address for (address, _), code in results.items() if code == errno.ECONNREFUSED}
     taken = dict.fromkeys(refusing if len(refusing) < len(addresses) else (), "a host responds")
     return taken | {address: f"port {port} is open" for (address, port), code in results.items() if code == 0}
+
+
+def find_own_subnets(network: Network) -> tuple[str, ...]:
+    """Return the subnet from which this host connects to the VMs' network, as a CIDR range; () without a route.
+
+    Only its own IP address if it is in no subnet, as behind a VPN.
+    """
+    try:
+        with socket.socket(type=socket.SOCK_DGRAM) as probe:
+            probe.connect((list_addresses(network)[0], PROBE_PORTS[0]))  # sends nothing
+            own = IPv4Address(probe.getsockname()[0])
+        routes = [line.split() for line in Path("/proc/thread-self/net/route").read_text().splitlines()[1:]]
+    except OSError:
+        return ()
+    # proc_net(5): destination, gateway and mask are hexadecimal, in the host's byte order.
+    direct = [(socket.ntohl(int(row[1], 16)), int(row[7], 16).bit_count()) for row in routes if not int(row[2], 16)]
+    subnets = [subnet for subnet in map(IPv4Network, direct) if own in subnet and subnet.prefixlen >= MIN_PREFIX]
+    return (str(min(subnets, key=lambda subnet: subnet.prefixlen, default=own)),)
 
 
 def _connect(target: tuple[str, int]) -> int:

@@ -65,6 +65,7 @@ class Additions:
         found |= {f"writable_directories/{path}": kind for path, kind in site.writable_directories.items()}
         found |= {f"public_upload_directories/{path}": "" for path in site.public_upload_directories}
         found |= {"table_prefix": site.table_prefix} if site.table_prefix != DEFAULT_PREFIX else {}
+        found |= {"xmlrpc": True} if site.xmlrpc else {}
         found |= {"redirects": self._build_redirects()} if site.redirects else {}
         found |= {"translations": compute_checksum(self._local[site.translations])} if site.translations else {}
         for key, files in site.files.items():
@@ -112,7 +113,7 @@ class Additions:
         added += [REDIRECTS] if self.site.redirects else []
         found = {"constants": constants, "secrets": self._secrets, "packages": self.site.packages, "added": added}
         prefix = {} if self.site.table_prefix == DEFAULT_PREFIX else {"table_prefix": self.site.table_prefix}
-        return {key: value for key, value in found.items() if value} | prefix
+        return {key: value for key, value in (*found.items(), ("xmlrpc", self.site.xmlrpc)) if value} | prefix
 
 
 def _place(destination: str, content: Content) -> Iterator[tuple[str, bytes]]:

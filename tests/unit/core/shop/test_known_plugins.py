@@ -34,4 +34,4 @@ def test_every_entry_is_complete() -> None:
         assert plugin.conflict in ("", *KNOWN.conflicts), slug
         assert bool(plugin.version) == bool(plugin.tried) == bool(plugin.result), slug
         assert bool(plugin.needs) == bool(plugin.otherwise), slug
-        assert plugin.tried or plugin.conflict, f"{slug} would be in no table"
+        assert plugin.tried or plugin.conflict or plugin.needs, f"{slug} would be in no table"

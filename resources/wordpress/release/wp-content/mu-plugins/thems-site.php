@@ -50,6 +50,12 @@ add_filter('woocommerce_enable_auto_update_db', '__return_false');
 add_filter('woocommerce_order_step_logging_enabled', static fn(): bool =>
     (defined('WC_LOG_THRESHOLD') ? WC_LOG_THRESHOLD : get_option('woocommerce_logs_level_threshold')) === 'debug', 0);
 
+// The tamper check reads the checkout page without a cart: with one, it would leave draft orders that reserve stock.
+if (isset($_GET['thems-shop-check'])) {
+    add_filter('woocommerce_checkout_redirect_empty_cart', '__return_false');
+    add_filter('woocommerce_coming_soon_exclude', static fn(mixed $is): bool => $is || (is_checkout() && WC()->cart->is_empty()));
+}
+
 // On staging: suppress all email, and let orders be paid without a payment provider.
 if (json_decode((string) file_get_contents(getenv('THEMS_SITE') ?: '/etc/thems-site/settings.json'), true)['trial'] ?? false) {
     add_filter('pre_wp_mail', '__return_true');

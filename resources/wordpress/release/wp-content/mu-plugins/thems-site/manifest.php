@@ -1,6 +1,6 @@
 <?php
 
-// The site manifest's redirects and constants. wp-config.php loads this file first, before WordPress and its database.
+// The site manifest's redirects, constants and XML-RPC switch. wp-config.php loads this file first, before WordPress and its database.
 
 namespace Thems\Manifest;
 
@@ -46,6 +46,10 @@ function find_redirect(array $redirects, string $request): ?array
         exit;
     }
     $manifest = read_settings($release);
+    if (defined('XMLRPC_REQUEST') && !($manifest['xmlrpc'] ?? false)) {
+        header('Content-Type: text/plain', true, 403);
+        exit("XML-RPC is off. To turn it on, set `xmlrpc: true` in the site manifest.\n");
+    }
     $secrets = array_map(static fn(array $secret): string => $secret['fingerprint'], $manifest['secrets'] ?? []);
     $is_staging = static fn(): bool => (bool) (read($settings)['trial'] ?? false);
     // Staging cannot reach a cache server, and must not share the live shop's.
