@@ -59,6 +59,7 @@ nav:
       - how-to/upgrade-debian.md
       - how-to/upgrade-thems-jobs.md
       - how-to/binaries.md
+      - how-to/security.md
       - how-to/rotate-secrets.md
       - how-to/monitoring.md
       - how-to/logs.md

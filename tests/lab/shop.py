@@ -37,7 +37,7 @@ BALANCERS = ("shop-balancer-1", "shop-balancer-2")
 PROVISION = ("provision", "balancer", "web", "--yes")  # the database takes minutes, so its tests provision it
 REPORTING = (
     "provision", "scale", "os-upgrade", "os-rollback", "galera-health", "galera-recover", "backup", "restore-test",
-    "restore", "wordpress-update", "wordpress-rollback", "certificate", "autoscale", "load-test",
+    "restore", "wordpress-update", "wordpress-rollback", "certificate", "autoscale", "load-test", "incident", "tamper",
 )  # fmt: skip
 MARK = "THEMS_TEST_RUN"  # environment variable that marks a run and its children
 RUN_S = 900  # upper bound for any run, on two busy cores

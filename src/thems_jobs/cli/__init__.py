@@ -23,6 +23,7 @@ from thems_jobs.cli import (
     diagnose,
     failover,
     import_shop,
+    incident,
     init,
     jenkins,
     logs,
@@ -34,6 +35,7 @@ from thems_jobs.cli import (
     shop,
     status,
     store,
+    tamper,
     up,
 )
 from thems_jobs.cli.errors import ABORTED, OK, print_error, report_crash, show_warnings
@@ -54,6 +56,7 @@ SECTIONS = {
         "backup", "restore", "binlog list|collect", "restore-test", "store-replicate", "failover", "galera-health",
         "galera-recover", "accept-host-keys",
     ),
+    "Security": ("tamper", "incident"),
     "Observe": (
         "status", "dashboard", "logs", "daily-report", "node-check", "zabbix-sync", "alert", "explain REFERENCE",
     ),
@@ -142,6 +145,8 @@ for module in (init, up, machines, shop, chores, store, database, restore, statu
 app.add_typer(capacity.app)
 app.add_typer(diagnose.app)
 app.add_typer(failover.app)
+app.add_typer(incident.app)
+app.add_typer(tamper.app)
 app.add_typer(machines.template, name="template")
 app.add_typer(chores.database, name="db")
 app.add_typer(import_shop.app, name="import")

@@ -149,7 +149,8 @@ def zabbix_sync(invocation: Invocation) -> None:
     from thems_jobs.jobs import alert, provision
     from thems_jobs.jobs.jobs_sync import find_token_warnings
     from thems_jobs.jobs.wordpress_update import find_vulnerabilities
-    from thems_jobs.jobs.zabbix_sync import format_sync_result, run
+    from thems_jobs.jobs.zabbix_sync import HostStatus, format_sync_result, run
+    from thems_jobs.run.host import get_tamper_file
 
     platform, started_at = execute.load_platform(invocation), time.time()
     if platform.zabbix is None:
@@ -159,7 +160,8 @@ def zabbix_sync(invocation: Invocation) -> None:
         facts = observe()
         try:
             warnings = find_vulnerabilities(platform), find_token_warnings(os.environ, facts.at)
-            result = alert.retry_zabbix(clients, lambda: run(platform, clients, facts, *warnings, observe))
+            host = HostStatus(get_tamper_file(platform.name), *warnings, os.environ.get("THEMS_REJECTED"))
+            result = alert.retry_zabbix(clients, lambda: run(platform, clients, facts, host, observe))
             message, problems = format_sync_result(*result), alert.alerting_problems(platform, clients)
         except ThemsError as error:  # the monitoring VM may report a more specific cause
             message, problems = "", alert.alerting_problems(platform, clients) or [str(error).rstrip(".")]

@@ -49,8 +49,8 @@ def create_app(main: Callable[[], None]) -> typer.Typer:
     ) -> None:
         """Run the frequent jobs for ten minutes (for cron).
 
-        Runs scale --calendar, scale --expire, autoscale, warm-pool, zabbix-sync, galera-health, binlog collect and
-        store-replicate, as far as the platform has them. None waits for another. Exits with the worst exit code.
+        Runs scale --calendar, scale --expire, autoscale, warm-pool, zabbix-sync, galera-health, tamper, binlog collect
+        and store-replicate, as far as the platform has them. None waits for another. Exits with the worst exit code.
         """
         from thems_jobs.core.routine import list_tasks
         from thems_jobs.tempdir import PrivateTempDir
@@ -69,6 +69,8 @@ def create_app(main: Callable[[], None]) -> typer.Typer:
                 os.environ["THEMS_PLATFORM"] = str(invocation.platform_file)
                 if task.name == "autoscale":  # it must watch for as long as this routine lasts
                     os.environ["THEMS_ASKED_AT_MS"] = began_at_ms
+                if task.name != "zabbix-sync":  # which raises the alert; the others would only repeat it
+                    os.environ.pop("THEMS_REJECTED", None)
                 sys.argv[1:] = [*task.command.split(), "--parameters", str(file)]
                 main()
 
@@ -96,7 +98,6 @@ def _run_routine(
     _preload()
     if rejected := describe_rejected_commit():  # now, not in ten minutes
         _report_own_problems(platform, invocation, rejected, has_run_all=True)
-        del os.environ["THEMS_REJECTED"]  # or each task would repeat it
     signals, runs, notable = list[int](), list["TaskRun"](), list[tuple[int, str, Path]]()
     with handle_signals(lambda number, _: signals.append(number)):
         locks = get_state_dir() / f"routine-{platform.name}"

@@ -1,4 +1,4 @@
-"""Commands that run several jobs behind one plan: `up` and `failover`."""
+"""Commands that run several jobs behind one plan: `up`, `failover` and `incident`."""
 
 import sys
 from collections.abc import Callable
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from thems_jobs.core.facts import Facts
     from thems_jobs.core.job import Job, RefreshScope
     from thems_jobs.core.outcome import Outcome
-    from thems_jobs.core.plan import Plan
+    from thems_jobs.core.plan import Plan, Step
     from thems_jobs.core.record import Approval
     from thems_jobs.core.schema.platform import Platform
     from thems_jobs.ops.clients import Clients
@@ -58,6 +58,22 @@ class Stages:
         self.done[name] = outcome = runner.run(window.wrap(job), self.clients.clock, options, self.screen.on_step)
         window.end(errors.STOPPED_REPORT_S if outcome.exit is ExitCode.ABORTED else errors.REPORT_S)
         return not _is_fatal(name, outcome)
+
+    def perform(self, platform: "Platform", step: "Step", work: "Callable[[], object]") -> None:
+        """Do a step that belongs to no job, and show it like the others. Raise ThemsError, or Stopped on request."""
+        from thems_jobs.clock import call_interruptibly
+        from thems_jobs.core.outcome import ExitCode, StepRun
+
+        clock = self.clients.clock
+        run = StepRun(step.key, step.action, step.target, "", step.action.about.assumed_s or 0, True, clock.now())
+        self.screen.on_step(run)
+        try:
+            run = replace(run, outcome="failed")
+            call_interruptibly(clock, work)
+            run = replace(run, outcome="ok")
+        finally:
+            self.screen.on_step(run := replace(run, ended_at=clock.now()))
+            self.done[step.key] = execute.build_outcome(platform, self.invocation, ExitCode.OK, "", steps=(run,))
 
 
 def _is_fatal(name: str, outcome: "Outcome") -> bool:
@@ -194,12 +210,12 @@ def _check_monitoring_and_shop(platform: "Platform", clients: "Clients", facts: 
     from thems_jobs.jobs import alert, zabbix_sync
     from thems_jobs.jobs.wordpress_update import find_vulnerabilities
     from thems_jobs.ops.monitoring.shop import observe_shop
+    from thems_jobs.run.host import get_tamper_file
 
     if platform.zabbix:
         typer.echo("Sending the hosts, templates and dashboard to Zabbix …", err=True)
-        alert.retry_zabbix(
-            clients, partial(zabbix_sync.run, platform, clients, facts, find_vulnerabilities(platform), {})
-        )
+        host = zabbix_sync.HostStatus(get_tamper_file(platform.name), find_vulnerabilities(platform))
+        alert.retry_zabbix(clients, partial(zabbix_sync.run, platform, clients, facts, host))
     health = observe_shop(platform, clients, facts)
     return [health.text] if health and health.runbook else []
 

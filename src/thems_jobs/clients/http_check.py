@@ -8,7 +8,7 @@ import ssl
 import time
 from contextlib import suppress
 from dataclasses import dataclass
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 from thems_jobs.errors import Transient
 
@@ -16,6 +16,8 @@ USER_AGENT = "thems-jobs"  # the load balancers count these requests separately 
 CACHED_AGENT = "thems-shop-check"  # no visitor either, but it does not bypass the page cache
 CART_CHECK = "/thems-shop-check"  # shop-check.php of the role web
 COOKIE = "thems_shop_check"  # which that sets on request, and names in its body; older versions do neither
+PROBE = "thems-shop-check"  # with this parameter, WooCommerce shows its checkout page without a cart
+MAX_REDIRECTS = 5
 TIMEOUT_S, CONNECT_TIMEOUT_S = 5.0, 2.0
 WARM_TIMEOUT_S = 30.0  # the first requests to a cold server fill OPcache
 WARM_REQUESTS = 2  # the first fills OPcache; the second shows that the cached code works
@@ -92,6 +94,23 @@ class WebCheck:
             found = response.status if response.status >= 400 else "an incomplete page"
             raise Transient(name, f"through the page cache, the front page returns {found}.")
         return response.headers.get("X-Cache-Status", "")
+
+    def fetch_page(self, name: str, address: str, port: int, path: str, site: str, encrypted: bool) -> tuple[str, str]:
+        """Return a page's HTML past the page cache, and "". If it redirects to another site, return "" and that host.
+
+        Raise Transient unless the response is a complete page.
+        """
+        for _ in range(MAX_REDIRECTS):
+            path += "" if PROBE in path else f"{'&' if '?' in path else '?'}{PROBE}={time.time_ns()}"
+            response = _get(name, address, port, path, WARM_TIMEOUT_S, site, encrypted=encrypted)
+            if not (response.redirect_url and 300 <= response.status < 400):
+                break
+            if (target := urlsplit(response.redirect_url)).netloc != urlsplit(site).netloc:
+                return "", re.sub(r"[^\w.:-]", "?", target.netloc)[:100]
+            path = quote(target._replace(scheme="", netloc="", fragment="").geturl() or "/", safe="/?&=%")
+        if response.status != 200 or "</html>" not in response.body.lower():
+            raise Transient(name, f"it returns {response.status if response.status != 200 else 'an incomplete page'}.")
+        return response.body, ""
 
     def browse(
         self, name: str, address: str, port: int, times: int, limit_s: float, site: str = "", encrypted: bool = False

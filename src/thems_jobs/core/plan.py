@@ -85,6 +85,9 @@ class Action(StrEnum):
     RESTORE_DB = "restore-db", ActionInfo("copy", "restoring the backup", assumed_s=60)
     BOOTSTRAP = "bootstrap", ActionInfo("join", "bootstrapping the cluster", assumed_s=10, note_is_approved=True)
     COPY_REPLICA = "copy-replica", ActionInfo("copy", "copying from the replica", assumed_s=120)
+    SAVE_EVIDENCE = "save-evidence", ActionInfo("copy", "saving evidence", "evidence saved", assumed_s=60)
+    END_SESSIONS = "end-sessions", ActionInfo("configure", "ending all sessions", "sessions ended", assumed_s=3)
+    ROTATE_SECRETS = "rotate-secrets", ActionInfo("configure", "generating secrets", "secrets generated", assumed_s=180)
     REOPEN = "reopen", ActionInfo("serve", "reconciling orders", "reconciled", assumed_s=20)
     JOIN = "join", ActionInfo("join", "joining the cluster")
     AWAIT_SYNC = (

@@ -53,6 +53,8 @@ def list_tasks(platform: Platform, calendar: str | None, once: bool = False) -> 
         tasks.append(Task("zabbix-sync", "zabbix-sync", {}, (5, 155, 305, 455), timeout_s=300))
     if cluster := get_cluster_config(platform):
         tasks.append(Task("galera-health", "galera-health", {}, (20, 320), timeout_s=300))
+    if platform.shop and cluster and cluster.backup and not platform.zabbix and not platform.reach.simulated:
+        tasks.append(Task("tamper", "tamper", {}, (35, 185, 335, 485), timeout_s=300))  # or zabbix-sync does it
     if cluster and cluster.backup and not is_uploaded_by_members(platform) and not platform.reach.simulated:
         tasks.append(Task("binlog-collect", "binlog collect", {}, (40, 340)))
     if platform.store and platform.store.replica:

@@ -63,7 +63,7 @@ def _fetch_problems(platform: Platform, clients: Clients) -> list[str]:
             return found
     except ThemsError as error:
         return [f"{error.subject}: {error.detail}"]
-    return ["The monitoring VM is not running, or its node does not respond"]
+    return ["The monitoring VM is not running or was renamed, or its node does not respond"]
 
 
 def _parse_troubles(text: str) -> list[str]:

@@ -1,8 +1,7 @@
 """`import copy`, `import cut-over` and `import rollback`. core/planners/import_shop.py has their plans."""
 
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -10,8 +9,7 @@ from typing import IO, Any
 from urllib.parse import urlsplit
 
 from thems_jobs import resources
-from thems_jobs.clients.mysql.connection import read_account
-from thems_jobs.clients.mysql.shop_database import ShopDatabase, open_shop_database
+from thems_jobs.clients.mysql.shop_database import ShopDatabase
 from thems_jobs.clients.old_shop.server import Server
 from thems_jobs.core.facts import Facts, Unknown
 from thems_jobs.core.humanize import format_count, format_seconds
@@ -39,6 +37,7 @@ from thems_jobs.ops.inventory.disk_usage import list_full_disks
 from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.perform import guard_by_lease, perform
 from thems_jobs.ops.roles.web import observe_releases
+from thems_jobs.ops.shop.database import connect_as_shop
 from thems_jobs.ops.shop.publish import Release, build_install_settings, publish_release
 from thems_jobs.ops.shop.staging import StagingEnvironment
 
@@ -110,7 +109,7 @@ class _Import:
         if (state := facts.known_record.imported) and state.is_copy:
             return 0, 0  # they are all the old shop's
         try:
-            with self._connect() as database:
+            with connect_as_shop(self.platform) as database:
                 return database.count_orders()
         except ThemsError as error:
             return Unknown(error.detail.rstrip("."))
@@ -159,7 +158,7 @@ class _Import:
 
     def _sync(self, facts: Facts, _step: Step) -> StepResult:
         goal, state = self.goal, facts.known_record.imported
-        with self._connect() as database:
+        with connect_as_shop(self.platform) as database:
             self._expect_no_new_orders(facts, database)
             if state is None or state.phase is not ImportPhase.COPIED or not planner.is_same_source(goal, state):
                 self._save(
@@ -231,7 +230,7 @@ class _Import:
     def _verify(self, facts: Facts, _step: Step) -> StepResult:
         """Copy the last changes. From here on, the cluster's data is the new shop's."""
         server, message, warnings = self.parameters.server, "", tuple[str, ...]()
-        with self._connect() as database:
+        with connect_as_shop(self.platform) as database:
             if server:
                 self._report("Waiting for the old shop's requests in flight")
                 if busy := await_requests(server.query, OLD_REQUESTS_S):
@@ -252,7 +251,7 @@ class _Import:
     def _finish(self, facts: Facts, _step: Step) -> StepResult:
         """Check that the old database has stayed as it was, and hand the shop over to the other jobs."""
         warnings = clear_caches(self.platform, self.clients, media=True)
-        with self._connect() as database:
+        with connect_as_shop(self.platform) as database:
             try:
                 if self.parameters.server and Checkpoints(database).exists():
                     changed = self._create_sync(database, self._report).list_changed_tables()
@@ -266,7 +265,7 @@ class _Import:
     def _thaw(self, facts: Facts, _step: Step) -> StepResult:
         server, state, record = self.parameters.server, facts.known_record.imported, None
         if state and state.phase is ImportPhase.VERIFIED:
-            with self._connect() as database:
+            with connect_as_shop(self.platform) as database:
                 self._expect_no_new_orders(facts, database)
                 if not server:  # WordPress has changed the copy, and only a server can tell where
                     Checkpoints(database).end()
@@ -292,15 +291,6 @@ class _Import:
             return replace(record, imported=replace(record.imported, **values), delivered=delivered or record.delivered)
 
         return self.clients.proxmox.change_record(guard_by_lease(facts, change))
-
-    @contextmanager
-    def _connect(self) -> Iterator[ShopDatabase]:
-        cluster = get_cluster_config(self.platform)
-        assert cluster  # noqa: S101 - validated
-        user = cluster.application
-        account = read_account(user.user, cluster.port, Path(user.password_file), Path(cluster.ca_file))
-        with open_shop_database(cluster.vip, user.database, account) as database:
-            yield database
 
     def _report(self, text: str) -> None:
         if self.cancelled.is_set():

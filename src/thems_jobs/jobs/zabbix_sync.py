@@ -3,7 +3,8 @@
 import json
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
+from pathlib import Path
 
 from thems_jobs.clients.zabbix import Zabbix
 from thems_jobs.core import humanize
@@ -13,8 +14,10 @@ from thems_jobs.core.monitoring.findings import ExtraStatus, Warnings, list_find
 from thems_jobs.core.monitoring.hosts import Changes
 from thems_jobs.core.monitoring.order_gap import WEEK_S, WEEKS, order_gap_warning
 from thems_jobs.core.monitoring.problems import PROBLEMS, Finding, Problem, Unchecked, is_test_running, plan_values
+from thems_jobs.core.record import Record
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import SHAPE_ERRORS
+from thems_jobs.jobs import tamper
 from thems_jobs.jobs.store_replicate import fetch_synced_at
 from thems_jobs.ops.binlog_archive import observe_archive
 from thems_jobs.ops.clients import Clients
@@ -28,15 +31,23 @@ from thems_jobs.ops.shop.php_scripts import run_on_web_servers
 CONFIG_CACHE_S = 15.0  # until the server uses imported triggers; its CacheUpdateFrequency is 10 s by default
 
 
+@dataclass(frozen=True)
+class HostStatus:
+    """What only the control node knows. `tamper_memory` is the file of `tamper.check`.
+
+    `rejected_commit` is why a Jenkins agent uses an older commit: "" if it does not, None outside Jenkins.
+    """
+
+    tamper_memory: Path
+    vulnerabilities: Warnings
+    expiring: Warnings = field(default_factory=dict)
+    rejected_commit: str | None = None
+
+
 def run(
-    platform: Platform,
-    clients: Clients,
-    facts: Facts,
-    vulnerabilities: Warnings,
-    expiring: Warnings,
-    observe: Callable[[], Facts] | None = None,
+    platform: Platform, clients: Clients, facts: Facts, host: HostStatus, observe: Callable[[], Facts] | None = None
 ) -> tuple[Changes, list[Finding], list[str]]:
-    """Sync the hosts and the problems, including the given vulnerability and expiry warnings.
+    """Sync the hosts and the problems, including those of the control node and of the tamper check.
 
     A new problem must also show in later facts from `observe`, if that is given.
     Return the host changes, the findings, and the values that Zabbix rejected.
@@ -49,12 +60,16 @@ def run(
 
     def check(seen: Facts) -> list[Finding]:
         seen = observe_archive(platform, clients, seen)
-        return list_findings(platform, seen, collect_extra_status(platform, clients, seen, vulnerabilities, expiring))
+        return list_findings(platform, seen, collect_extra_status(platform, clients, seen, host))
 
     findings = check(facts)
     if observe:
         known = zabbix.list_open_problems(platform.name)
         findings = confirm_new_problems(clients, facts, findings, known, lambda: check(observe()))
+    if isinstance(facts.record, Record):  # a change needs no second look, which would delay its alert
+        findings += tamper.list_findings(platform, clients, facts.record, host.tamper_memory)
+    else:
+        findings.append(Unchecked("tamper"))
     return changes, findings, report_findings(zabbix, platform.name, findings, clients.clock.now())
 
 
@@ -68,16 +83,15 @@ def report_findings(zabbix: Zabbix, host: str, findings: Sequence[Finding], now:
     return rejected
 
 
-def collect_extra_status(
-    platform: Platform, clients: Clients, facts: Facts, vulnerabilities: Warnings, expiring: Warnings
-) -> ExtraStatus:
+def collect_extra_status(platform: Platform, clients: Clients, facts: Facts, host: HostStatus) -> ExtraStatus:
     """Collect the status that is not part of the facts: backlog, disks, log shipping, orders, jobs, the replica."""
     jobs = check_scheduled_runs(platform, clients, facts.at)
     extra = ExtraStatus(
-        vulnerabilities=vulnerabilities,
-        early_warnings={**find_disk_warnings(platform, clients, facts), **expiring},
+        vulnerabilities=host.vulnerabilities,
+        early_warnings={**find_disk_warnings(platform, clients, facts), **host.expiring},
         logs=check_shipping(platform, clients, facts),
         jobs=jobs if isinstance(jobs, dict) else {},  # the log server has its own alert
+        rejected_commit=host.rejected_commit,
         synced_at=fetch_synced_at(platform),
     )
     if platform.shop is None:

@@ -1,5 +1,6 @@
 """Construction of a platform's clients."""
 
+from dataclasses import replace
 from pathlib import Path
 
 from thems_jobs.clients.ansible import Ansible
@@ -56,6 +57,11 @@ def open_clients(
         shop_check=None if platform.reach.simulated else check_shop,
         shop_key_file=platform.shop.key_file if platform.shop else "",
     )
+
+
+def reopen_clients(platform: Platform, clients: Clients) -> Clients:
+    """Return clients that use the current content of the secrets' files. They keep the SSH connections."""
+    return open_clients(platform, Path(), Path(), clients.clock, clients.report, replace(clients, databases=None))
 
 
 def _machines(

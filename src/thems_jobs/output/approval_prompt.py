@@ -39,15 +39,15 @@ def format_approval_prompt(outcome: Outcome) -> str:
     losses = [f"{change.machine} loses its {', '.join(change.losses)}" for change in plan.changes if change.losses]
     sentences = [_changes(plan), *losses, *_ready(plan, outcome.measured), *claims, *plan.notes, takes]
     sentences += [_safety(plan, () if outdated else outcome.refusals), *outcome.warnings]
-    question = f"{_describe_downtime(plan, outcome.measured)} {question}"
+    question = f"{describe_downtime(plan, outcome.measured) or 'No downtime is planned.'} {question}"
     text = " ".join([question, *(f"{sentence.rstrip('.')}." for sentence in sentences)])
     if outcome.reason:  # last, and without a quote of its own, so that it cannot pass for a part of the plan
         text += REASON.format(QUOTES.sub("'", outcome.reason))
     return " ".join(humanize.strip_control_chars(text).split())
 
 
-def _describe_downtime(plan: Plan, measured: Mapping[str, float]) -> str:
-    """Return a sentence on what customers will notice, and for how long."""
+def describe_downtime(plan: Plan, measured: Mapping[str, float]) -> str:
+    """Return a sentence on what customers will notice, and for how long; "" if nothing."""
     spans = simulate_timeline(plan, measured)
 
     def list_spans(*actions: Action) -> list[tuple[float, float]]:
@@ -58,9 +58,12 @@ def _describe_downtime(plan: Plan, measured: Mapping[str, float]) -> str:
         return f"The shop will be down for about {format_duration(opens_at - min(wipes)[0])}."
     if starts := list_spans(Action.BOOTSTRAP, Action.REOPEN):
         return f"The shop has no database for at least {format_duration(max(end for _, end in starts))} more."
+    if list_spans(Action.END_SESSIONS):
+        carts = ", and guests lose their carts" if list_spans(Action.ROTATE_SECRETS) else ""
+        return f"Customers are logged out{carts}. No downtime is planned."
     if list_spans(Action.PUBLISH):
         return "Orders will wait while database migrations run, if there are any."
-    return "No downtime is planned."
+    return ""
 
 
 def _is_plan_outdated(outcome: Outcome) -> bool:

@@ -27,7 +27,7 @@ from thems_jobs.core.planners.gate_registry import CONDITIONS, KNOWN, GateState,
 from thems_jobs.core.runs import forecast
 from thems_jobs.core.runs.timeline import simulate_timeline
 from thems_jobs.output import report_canary, report_load_test
-from thems_jobs.output.approval_prompt import format_approval_prompt
+from thems_jobs.output.approval_prompt import describe_downtime, format_approval_prompt
 from thems_jobs.output.report_timeline import build_timeline
 
 NAMED_GATES = KNOWN | JOB_GATES.keys()  # gates, as opposed to failed steps
@@ -264,6 +264,7 @@ def render_html(outcome: Outcome) -> str:
         word=format_outcome(outcome),
         seconds=outcome.ended_at - outcome.started_at,
         whole=estimate,
+        downtime="" if outcome.steps else describe_downtime(outcome.plan, outcome.measured),
         machines=forecast.estimate_machines(outcome.plan, outcome.measured),
         picture=build_timeline(outcome),
         rate_limited=humanize.rate_limit_summary(outcome.rate_limited),

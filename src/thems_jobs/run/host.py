@@ -29,6 +29,11 @@ def get_state_dir() -> Path:
     return Path(state) / "thems-jobs"
 
 
+def get_tamper_file(platform: str) -> Path:
+    """Return the file with the time of this host's last tamper check."""
+    return get_state_dir() / f"tamper-{platform}"
+
+
 def write_crash(error: BaseException, folder: Path | None) -> Path | None:
     """Write an unexpected error's traceback to a file. Return its path, or None if no directory is writable."""
     stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())

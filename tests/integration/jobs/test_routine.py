@@ -51,7 +51,9 @@ def test_no_job_runs_less_often_than_it_did_and_each_as_its_step_does(tmp_path: 
     (tmp_path / "platform.yaml").write_text(whole_example().replace("# replica:", "replica:"))
     platform = read_platform(tmp_path / "platform.yaml", {})
     tasks = {task.name: task for task in list_tasks(platform, "events.yaml")}
-    assert tasks.keys() == {*get_args(RoutineJob)}
+    assert tasks.keys() == {*get_args(RoutineJob)} - {"tamper"}
+    (tamper,) = (task for task in list_tasks(replace(platform, zabbix=None), None) if task.name == "tamper")
+    assert len(tamper.starts_s) == len(tasks["zabbix-sync"].starts_s)
     for name, period_s in EARLIER_PERIODS_S.items():
         starts = [*tasks[name].starts_s, tasks[name].starts_s[0] + WINDOW_S]
         assert max(after - before for before, after in pairwise(starts)) <= period_s, name

@@ -27,6 +27,7 @@ FIELDS: dict[tuple[str, str], tuple[str, dict[str, Any]]] = {
     ("galera-recover", "BOOTSTRAP"): ("galera-recover", {"bootstrap": BAD}),
     ("provision", "EXCLUDE_NODE"): ("provision", {"exclude-node": BAD}),
     ("store-replicate", "MAX_DELETE"): ("store-replicate", {"max-delete": BAD}),
+    ("tamper", "ACCEPT"): ("tamper", {"accept": [BAD]}),
     ("template-build", "TIERS"): ("template build", {"tiers": [BAD]}),
     ("load-test", "MAX_P95"): ("load-test", {"max-p95": BAD}),
     ("load-test", "MAX_ERRORS"): ("load-test", {"max-errors": BAD}),

@@ -43,6 +43,8 @@ JOBS = {
     "wordpress-rollback": (["DRY_RUN"], "", "MAX_SURVIVABILITY"),
     "maintenance": (["STATE"], "", "PERFORMANCE_OPTIMIZED"),
     "routine": ([], "H/10 * * * *", "PERFORMANCE_OPTIMIZED"),
+    "incident": (["DRY_RUN"], "", "MAX_SURVIVABILITY"),
+    "tamper": (["ACCEPT"], "", "PERFORMANCE_OPTIMIZED"),
     "galera-recover": (["BOOTSTRAP", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
     "template-build": (["TIERS", "FORCE", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
     "accept-host-keys": (["MACHINES", "DRY_RUN"], "", "MAX_SURVIVABILITY"),

@@ -20,7 +20,7 @@ from thems_jobs.ops.roles.registry import EFFECTS
 PURE = {
     "abc", "collections", "contextlib", "dataclasses", "datetime", "decimal", "difflib", "enum", "functools",
     "hashlib", "heapq", "html", "ipaddress", "itertools", "json", "math", "operator", "re", "statistics", "string",
-    "typing", "xml", "zoneinfo",
+    "typing", "urllib", "xml", "zoneinfo",  # of urllib, only parse
 }  # fmt: skip
 
 
@@ -283,6 +283,7 @@ def test_every_role_has_rules_effects_and_an_ansible_role() -> None:
 def test_every_kind_of_step_has_an_effect() -> None:
     """Every action except the waits is implemented by a job or a role."""
     carried_out = {"Action.COPY_REPLICA"}  # it stands for `store-replicate` in the plan of `failover`
+    carried_out |= {"Action.SAVE_EVIDENCE", "Action.END_SESSIONS", "Action.ROTATE_SECRETS"}  # by cli/incident.py
     for path in (*(SOURCE / "jobs").rglob("*.py"), *(SOURCE / "ops").rglob("*.py")):
         for node in nodes(path):
             if isinstance(node, ast.Dict):  # a table of effects

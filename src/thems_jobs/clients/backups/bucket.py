@@ -166,6 +166,14 @@ def read_identities(key_file: Path) -> list[pyrage.x25519.Identity]:
     raise UsageError("unreadable-file", str(key_file), [message])
 
 
+def encrypt_file(source: IO[bytes], target: IO[bytes], key_file: Path) -> None:
+    """Encrypt a stream as a backup is. Raise UsageError if the key file is invalid, and OSError."""
+    try:
+        pyrage.encrypt_io(source, target, [read_identities(key_file)[0].to_public()])
+    except pyrage.EncryptError as error:
+        raise OSError(0, str(error)) from error
+
+
 class _Piped:
     """The read end of a pipe that a function writes to. EOF is reported only if the function succeeded."""
 

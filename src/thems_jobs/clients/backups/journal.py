@@ -1,4 +1,4 @@
-"""Small files that complete the backups: the release history, and what each restore has carried over.
+"""Small files that complete the backups: the release history, what restores carried over, and the tamper baseline.
 
 They are never changed or deleted. Their names are PREFIX/KIND/YEAR/TIME_LABEL.json.
 """
@@ -17,7 +17,7 @@ from thems_jobs.errors import StepFailed
 if TYPE_CHECKING:
     from thems_jobs.clients.backups import BackupStorage
 
-RELEASES, RESTORES = "releases", "restores"
+RELEASES, RESTORES, TAMPER = "releases", "restores", "tamper"
 NAME = re.compile(r"(\d{8}T\d{6}\.\d{6}Z)_([\w-]+)\.json", re.ASCII)
 
 T = TypeVar("T")

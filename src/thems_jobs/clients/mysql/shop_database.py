@@ -11,6 +11,7 @@ from thems_jobs.core.importing.old_shop import list_prefixes
 from thems_jobs.core.roles.database import orders
 from thems_jobs.errors import StepFailed, Transient
 
+SUBJECT = "the platform's database"
 TIMEOUT_S = 600.0
 DISK_FULL = (1021, 1114)
 RETRIED = (*UNCONNECTED, 1047, 1213)  # also: the member is not ready; a conflict. A failover causes them
@@ -32,7 +33,7 @@ class ShopDatabase:
     """Methods raise DatabaseError, or Transient if the connection is lost. Errors name `subject`."""
 
     def __init__(self, connection: "pymysql.Connection[Any]") -> None:
-        self._connection, self.subject = connection, "the new shop's database"
+        self._connection, self.subject = connection, SUBJECT
 
     def execute(self, statement: str | bytes) -> int:
         """Run a statement. Return the number of its warnings."""
@@ -62,12 +63,12 @@ class ShopDatabase:
 
 
 @contextmanager
-def open_shop_database(address: str, name: str, account: Account) -> Iterator[ShopDatabase]:
+def open_shop_database(address: str, name: str, account: Account, timeout_s: float) -> Iterator[ShopDatabase]:
     """Yield a session with the database `name`, through the proxies' VIP."""
-    with _translated("the new shop's database"):
+    with _translated(SUBJECT):
         connection: pymysql.Connection[Any] = pymysql.Connection(
             host=address, port=account.port, user=account.user, password=account.password, ssl=account.tls,
-            database=name, connect_timeout=CONNECT_S, read_timeout=TIMEOUT_S, write_timeout=TIMEOUT_S,
+            database=name, connect_timeout=CONNECT_S, read_timeout=timeout_s, write_timeout=timeout_s,
             charset="utf8mb4", use_unicode=False, conv={}, autocommit=True, local_infile=False, init_command=SETTINGS,
         )  # fmt: skip
     try:

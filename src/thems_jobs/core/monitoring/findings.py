@@ -60,7 +60,11 @@ GALERA = {
     "proxies-disagree": ("backends", "the database proxy {name} reports {seen}", "Run thems-jobs status"),
     "proxy-settings": ("settings", "the database proxy {name} is misconfigured ({seen})", "Run thems-jobs provision"),
     "galera-majority": ("quorum", "the database needs an odd number of nodes, at least 3", "Run thems-jobs provision"),
-    "galera-placement": ("placement", "{name} shares its Proxmox node with another database node", "Migrate one"),
+    "galera-placement": (
+        "placement",
+        "{name} and another database node fail together, on one Proxmox node",
+        "Migrate one in Proxmox",
+    ),
 }
 CAUSES = ("database-unreachable", "galera-not-primary", "galera-not-synced", "galera-not-ready", "galera-maintenance")
 CONSEQUENCES = ("galera-views-differ", "galera-size", "proxies-disagree")  # of another member's fault
@@ -77,6 +81,7 @@ class ExtraStatus:
     orders: str | None = ""
     late_actions: tuple[int, float] | None = (0, 0.0)  # how many, and since when (Unix time)
     jobs: Mapping[str, str] = field(default_factory=dict)  # see `describe_missed_runs`
+    rejected_commit: str | None = None  # why Jenkins' jobs use an older commit; None outside Jenkins
     maintenance_since: float | None = 0.0  # Unix time; 0: maintenance mode is off
     synced_at: float | Unknown | None = None  # Unix time up to which the offsite replica is complete; None: no replica
 
@@ -89,6 +94,7 @@ def list_findings(platform: Platform, facts: Facts, extra: ExtraStatus) -> list[
     vms = [*_check_vips(platform, facts), *_check_machines(platform, facts)]
     logs: Warnings = {"": None} if platform.logs and is_tier_in_work(facts, platform.logs.tier) else extra.logs
     down = {one.subject for one in vms if isinstance(one, Problem)}
+    commit = {} if extra.rejected_commit is None else {"commit": extra.rejected_commit}
     return [
         *vms, *_list_silent_vms(platform, facts), *_check_shop(extra, platform.time_zone),
         *_check_maintenance(extra.maintenance_since, facts.at, platform.time_zone),
@@ -99,7 +105,8 @@ def list_findings(platform: Platform, facts: Facts, extra: ExtraStatus) -> list[
         *_convert("holes", extra.vulnerabilities, "Update it: thems-jobs wordpress-update", "The shop can be attacked"),
         *_convert("logs", logs, "Check the log server: thems-jobs status"),
         *_convert("jobs", extra.jobs, "Read the job's last build in Jenkins"),
-        Unchecked("jobs", besides=tuple(extra.jobs)),  # only a later run shows that a job works again
+        *_convert("jobs", commit, "Push a corrected commit"),
+        Unchecked("jobs", besides=(*extra.jobs, *commit)),  # only a later run shows that a job works again
         *(
             Problem("nodes", node.name, f"Proxmox node {node.name} {node.problem}", "Check its console and network")
             for node in list_unhealthy_nodes(platform, facts)
@@ -187,6 +194,7 @@ def _check_machines(platform: Platform, facts: Facts) -> Iterator[Finding]:
         role, there, unhealthy = platform.tiers[name].role, count_serving(platform, facts, name), 0
         works = there > target // 2 if role == "database" else there > 0
         effect, action = UNNOTICED if works else OUTAGES.get(role, UNNOTICED), f"Run thems-jobs provision {name}"
+        action = "Run thems-jobs galera-recover" if role == "database" and not there else action
         for machine in (machine for machine in facts.list_machines(name) if machine.phase is Phase.SERVING):
             if machine.reachable and not machine.health:
                 yield Unchecked("machines", machine.name)

@@ -39,6 +39,7 @@ PROBLEMS: Mapping[str, Kind] = {
     "store": Kind("Object storage degraded", Severity.HIGH, "store-node-down"),
     "machines": Kind("VM down or unhealthy", Severity.HIGH, "vm-unhealthy"),
     "disks": Kind("Disk nearly full", Severity.HIGH, "disk-full"),
+    "tamper": Kind("Suspicious change in the shop", Severity.HIGH, "tamper"),
     "holes": Kind("Vulnerable plugin, theme or core", Severity.HIGH, "vulnerability"),
     "certificate": Kind("TLS certificate expiring", Severity.HIGH, "certificate-renewal"),
     "backup": Kind("Backup missing or too old", Severity.HIGH, "backup-failed"),

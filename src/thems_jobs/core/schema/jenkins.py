@@ -7,7 +7,7 @@ from thems_jobs.core.schema.local_file import STRICT, LocalFile
 
 RoutineJob = Literal[
     "zabbix-sync", "galera-health", "store-replicate", "event-calendar", "return-to-baseline", "warm-pool",
-    "binlog-collect", "autoscale",
+    "binlog-collect", "autoscale", "tamper",
 ]  # fmt: skip
 
 

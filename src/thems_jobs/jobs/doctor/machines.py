@@ -188,7 +188,7 @@ def _check_additions(view: View, managed: Mapping[str, Machine]) -> Iterator[Che
     """Warn of what administrators have added to VMs, because each OS upgrade replaces most of them."""
     machines = add_backup_jobs(managed, view.proxmox.fetch_backup_jobs()).values()
     if losses := [f"{vm.name} loses its {', '.join(vm.additions)}" for vm in machines if vm.additions and not vm.idle]:
-        remedy = "Select VMs for backups by pool, and declare network.firewall. See: thems-jobs explain vm-drift"
+        remedy = "Declare what matters in the platform file, or add it again afterwards: thems-jobs explain vm-drift"
         measured = f"If it is replaced, {'; '.join(losses)}."
         yield Check("additions to VMs", False, measured, "none that matter", remedy, needed=False)
 

@@ -71,14 +71,19 @@ def create_secret(secret: Secret) -> None:
         write_file(secret.certificate, _sign_ca(secret.path, secret.certificate.stem))
 
 
-def write_file(path: Path, text: str, *, private: bool = False) -> None:
-    """Write a whole file or none. A `private` file has mode 0600 and never replaces one. Raise StepFailed."""
+def replace_password(path: Path) -> None:
+    """Give a secret's file a new random text. Raise StepFailed."""
+    write_file(path.resolve(), _generate_password(), private=True, replaces=True)
+
+
+def write_file(path: Path, text: str, *, private: bool = False, replaces: bool = False) -> None:
+    """Write a whole file or none. A `private` one has mode 0600, and is new unless it `replaces`. Raise StepFailed."""
     try:
         path.parent.mkdir(0o700 if private else 0o777, parents=True, exist_ok=True)
         with ExitStack() as stack:
             stack.callback(os.close, folder := os.open(path.parent, os.O_RDONLY))
             fcntl.flock(folder, fcntl.LOCK_EX)  # against a second `init`
-            if private and path.exists():
+            if private and not replaces and path.exists():
                 raise FileExistsError(errno.EEXIST, "it exists")
             new = path.with_name(f".{path.name}.new")
             new.unlink(missing_ok=True)  # left by a kill

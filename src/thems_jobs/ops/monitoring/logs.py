@@ -62,7 +62,7 @@ def open_logs(platform: Platform, clients: Clients) -> Logs:
     tier = platform.logs.tier if platform.logs else ""
     for name, address in find_reachable(platform, clients, tier).items():
         return Logs(clients.ssh, name, address)
-    raise Unreachable(f"tier {tier}", "the log server is not running, or its node does not respond.")
+    raise Unreachable(f"tier {tier}", "the log server is not running or was renamed, or its node does not respond.")
 
 
 def log_outcome(platform: Platform, clients: Clients, outcome: Outcome) -> Outcome:

@@ -69,7 +69,7 @@ def _machine_of(platform: Platform, clients: Clients) -> tuple[str, str]:
     tier = platform.logs.tier if platform.logs else ""
     for name, address in find_reachable(platform, clients, tier).items():
         return name, address
-    raise Unreachable(f"tier {tier}", "the Zabbix VM is not running, or its node does not respond.")
+    raise Unreachable(f"tier {tier}", "the Zabbix VM is not running or was renamed, or its node does not respond.")
 
 
 def read_master_key(platform: Platform) -> str:

@@ -263,6 +263,13 @@ def test_each_kind_has_an_item_and_each_object_its_own_uuid() -> None:
     assert all(len(one) == 32 and one[12] == "4" and one[16] in "89ab" for one in ids), "Zabbix requires version 4"
 
 
+def test_an_invalid_commit_is_a_problem_that_only_jenkins_resolves() -> None:
+    said = "Commit 1a2b3c4d is invalid, so the jobs use commit 5e6f7a8b. platform.yaml: line 7"
+    assert said in wrong(SOUND, ExtraStatus(rejected_commit=said))["jobs: commit"].fact
+    assert not is_resolved("jobs: commit", SOUND)
+    assert is_resolved("jobs: commit", SOUND, ExtraStatus(rejected_commit=""))
+
+
 def test_only_a_long_maintenance_is_a_problem() -> None:
     assert not wrong(SOUND, ExtraStatus(maintenance_since=SOUND.at - 600))
     assert list(wrong(SOUND, ExtraStatus(maintenance_since=SOUND.at - 7200))) == ["maintenance: shop"]

@@ -1,0 +1,114 @@
+"""The effects of `incident` that no other job has: evidence, the end of all sessions, and new secrets."""
+
+import hashlib
+import shlex
+import shutil
+import subprocess
+from collections.abc import Sequence
+from pathlib import Path
+from typing import IO
+
+from thems_jobs import resources
+from thems_jobs.clients.backups.bucket import encrypt_file
+from thems_jobs.core.facts import Machine
+from thems_jobs.core.planners.incident import list_known_secrets
+from thems_jobs.core.preset import BACKUPS
+from thems_jobs.core.roles.database.members import get_cluster_config
+from thems_jobs.core.roles.database.orders import PREFIX_QUERY
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.errors import StepFailed, ThemsError
+from thems_jobs.ops.chores.dump import build_dump_command
+from thems_jobs.ops.chores.sessions import CLIENT, choose_member
+from thems_jobs.ops.clients import Clients
+from thems_jobs.ops.init.secrets import make_directory, replace_password
+
+TIMEOUT_S = 600.0
+BATCH = 1000  # rows of one write set
+# By the table, without its prefix: the rows that let someone in without a password, and how to revoke them.
+CREDENTIALS = (
+    ("usermeta", "meta_key IN ('session_tokens', '_application_passwords')", "DELETE FROM {}"),
+    ("users", "user_activation_key != ''", "UPDATE {} SET user_activation_key = ''"),
+)
+
+
+def get_evidence_folder(platform: Platform, platform_file: Path) -> Path:
+    """Return the default directory for evidence: the share of the audit log, or else one that git ignores."""
+    return Path(platform.audit_folder) if platform.audit_folder else platform_file.absolute().parent / BACKUPS
+
+
+def save_evidence(platform: Platform, clients: Clients, web: Sequence[Machine], folder: Path) -> list[str]:
+    """Write an archive of each web server, a database dump and their checksums to a new directory.
+
+    They are encrypted if backups are. Return a warning for each web server that is left out.
+    Raise ThemsError if the dump fails.
+    """
+    cluster, warnings = get_cluster_config(platform), list[str]()
+    assert cluster  # noqa: S101 - a shop needs one
+    key_file = Path(cluster.backup.encryption_key_file) if cluster.backup and cluster.backup.bucket else None
+    make_directory(folder)
+    script = resources.find_resource("web", "evidence.sh").read_text()
+    for machine in web:
+        try:
+            _save(clients, machine, script, folder / f"{machine.name}.tar.gz", key_file)
+        except ThemsError as error:
+            warnings.append(f"There is no evidence from {machine.name}: {error.detail}")
+    dump = shlex.join(build_dump_command(cluster.flavour, cluster.application.database))
+    member = choose_member(platform, clients, writes=False)
+    _save(clients, member, f"set -o pipefail; {dump} | gzip -3", folder / "database.sql.gz", key_file)
+    return warnings
+
+
+def _save(clients: Clients, machine: Machine, script: str, file: Path, key_file: Path | None) -> None:
+    """Write the output of a root's script to a file, and add that to SHA256SUMS. Raise StepFailed or Unreachable."""
+    file = file.with_name(f"{file.name}.age") if key_file else file
+    try:
+        with clients.ssh.spawn(machine.address, ["sudo", "bash", "-c", script]) as process, file.open("xb") as target:
+            _copy(machine.name, process, target, key_file)
+        with file.open("rb") as written, file.with_name("SHA256SUMS").open("a") as sums:
+            sums.write(f"{hashlib.file_digest(written, 'sha256').hexdigest()}  {file.name}\n")
+    except OSError as error:
+        remedy = "Name another directory with --evidence."
+        raise StepFailed(str(file), f"it cannot be written ({error.strerror or error}).", remedy, "incident") from error
+
+
+def _copy(name: str, process: "subprocess.Popen[bytes]", target: IO[bytes], key_file: Path | None) -> None:
+    assert process.stdout  # noqa: S101 - it is a pipe
+    try:
+        if key_file:
+            encrypt_file(process.stdout, target, key_file)
+        else:
+            shutil.copyfileobj(process.stdout, target)
+        error = process.communicate()[1].decode(errors="replace").strip()
+    finally:
+        process.kill()
+    if process.returncode:
+        raise StepFailed(name, f"its evidence broke off: {error[-300:]}", "Run the same command again.", "incident")
+
+
+def end_sessions(platform: Platform, clients: Clients, prefix: str) -> None:
+    """Log everybody out, and revoke application passwords and password reset links. Raise ThemsError.
+
+    `prefix` is that of the tables; "" finds it. It runs on the writer, as the shop's password may be half rotated.
+    """
+    cluster, writer = get_cluster_config(platform), choose_member(platform, clients, writes=True)
+    assert cluster  # noqa: S101 - a shop needs one
+    command = ["sudo", "sh", "-c", f'{CLIENT} --batch --skip-column-names "$1"', "sh", cluster.application.database]
+
+    def run(sql: str) -> str:
+        done = clients.ssh.run(writer.address, command, sql, TIMEOUT_S)
+        if done.code:
+            detail = f"the sessions were not ended: {done.error.strip()[-300:]}"
+            raise StepFailed(writer.name, detail, "Run the same command again.", "incident")
+        return done.output.strip()
+
+    prefix = prefix or run(PREFIX_QUERY)
+    for table, condition, statement in CREDENTIALS:
+        count = int(run(f"SELECT COUNT(*) FROM {prefix}{table} WHERE {condition}"))  # noqa: S608
+        batch = f"{statement.format(prefix + table)} WHERE {condition} LIMIT {BATCH};"
+        run(batch * (count // BATCH + 2))  # one more for those that arrive meanwhile
+
+
+def generate_secrets(platform: Platform) -> None:
+    """Replace the files of the secrets that a web server knows. `provision` applies them. Raise StepFailed."""
+    for file in list_known_secrets(platform):
+        replace_password(Path(file))
