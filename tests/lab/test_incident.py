@@ -12,7 +12,7 @@ import pytest
 
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.real_lab import run_lab
-from tests.lab.wordpress_shop import Browser, edit, shopping
+from tests.lab.wordpress_shop import Browser, edit, run_php, shopping
 from tests.support.tampering import CAROL, CHANGES, ORDINARY_WORK, build_hack
 from tests.support.waiting import eventually
 from tests.support.woocommerce import WOOCOMMERCE
@@ -34,10 +34,6 @@ def shop(full_shop: DatabaseShop) -> DatabaseShop:
     for ids in re.findall(r"--accept (\S+)", found.report["message"]):
         full_shop.run("tamper", "--accept", ids)
     return full_shop
-
-
-def run_php(shop: DatabaseShop, code: str) -> None:
-    shop.run("wp", "eval", code, "--user=owner")
 
 
 def list_alerts(shop: DatabaseShop, since: float) -> list[str]:
@@ -83,7 +79,7 @@ def test_an_incident_locks_the_attacker_out_while_customers_buy(shop: DatabaseSh
     shop.expect_no_ringing_alert(began, but=ALERT)
     print(run)
     assert intruder.visit("GET", "/wp-admin/").status_code == 302
-    assert shop.run("wp", "user", "application-password", "list", "owner", "--format=count").output.strip() == "0"
+    assert run_php(shop, "echo count(WP_Application_Passwords::get_user_application_passwords(1));") == "0"
     assert not [vm for vm in shop.tier("web") if "left-behind" in shop.ssh(vm, "ls /var/tmp")]
     assert [name for name in ROTATED if (secrets / name).read_text() == before[name]] == []
     assert "as declared" in shop.run("provision", "--dry-run").said

@@ -19,6 +19,7 @@ import requests
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.real_lab import lab_command, run_lab
 from tests.lab.shop import Shop, Vm
+from thems_jobs import resources
 from thems_jobs.lab.acme_server import get_root_certificate_path
 from thems_jobs.lab.http_adapter import HostHeaderAdapter
 
@@ -111,6 +112,13 @@ def install_shop(shop: DatabaseShop, *options: str) -> None:
     assert written.returncode == 0, written.stderr
     run = shop.run("wordpress-update", "--yes")
     assert f"log in at {shop.layout.shop}/wp-admin/ as owner" in " ".join(run.said.split())
+
+
+def run_php(shop: DatabaseShop, code: str) -> str:
+    """Run PHP in the live release, as its first account. Return what it prints."""
+    script = shop.folder / "script.php"
+    script.write_text(f"{resources.find_resource('web', 'load.php').read_text()} wp_set_current_user(1); {code}")
+    return shop.ssh(shop.tier("web")[0], "sudo thems-sandbox shop php", given=script)
 
 
 def edit(shop: DatabaseShop, version: str, more: str = "") -> Path:

@@ -19,6 +19,7 @@ from playwright.sync_api import Page, sync_playwright
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.real_lab import run_lab
 from tests.lab.shop import Vm
+from tests.lab.wordpress_shop import run_php
 from tests.support.waiting import eventually
 from tests.support.woocommerce import WOOCOMMERCE
 from thems_jobs.lab import mailbox
@@ -71,6 +72,11 @@ def without(shop: DatabaseShop, web: Vm) -> Iterator[None]:
     await_state(is_up=True)
 
 
+def create_user(shop: DatabaseShop, name: str, role: str) -> int:
+    login = f"'user_login' => '{name}', 'user_pass' => 'a-long-one', 'user_email' => '{name}@example.com'"
+    return int(run_php(shop, f"echo wp_insert_user([{login}, 'role' => '{role}']);"))
+
+
 def send_password(page: Page, shop: DatabaseShop, name: str, password: str) -> None:
     page.goto(f"{shop.layout.shop}/wp-login.php")
     page.wait_for_function("document.activeElement.id === 'user_login'")  # its script moves the focus
@@ -99,11 +105,10 @@ def compute_totp(_shop: DatabaseShop) -> str:
 
 @pytest.mark.parametrize("factor", ["email", "totp"])
 def test_staff_need_a_second_factor(site: DatabaseShop, page: Page, factor: str) -> None:
-    site.run("wp", "user", "create", factor, f"{factor}@example.com", "--role=shop_manager", "--user_pass=a-long-one")
+    user = create_user(site, factor, "shop_manager")
     if factor == "totp":
-        site.run("wp", "user", "meta", "update", factor, "_two_factor_totp_key", SECRET)
-        providers = ("_two_factor_enabled_providers", '["Two_Factor_Totp"]', "--format=json")
-        site.run("wp", "user", "meta", "update", factor, *providers)
+        run_php(site, f"Two_Factor_Totp::get_instance()->set_user_totp_key({user}, '{SECRET}');")
+        run_php(site, f"update_user_meta({user}, '_two_factor_enabled_providers', ['Two_Factor_Totp']);")
     first, second = site.tier("web")
     with without(site, second):
         send_password(page, site, factor, "a-long-one")
@@ -115,6 +120,6 @@ def test_staff_need_a_second_factor(site: DatabaseShop, page: Page, factor: str)
 
 
 def test_customers_need_none(site: DatabaseShop, page: Page) -> None:
-    site.run("wp", "user", "create", "ada", "ada@example.com", "--role=customer", "--user_pass=a-long-one")
+    create_user(site, "ada", "customer")
     send_password(page, site, "ada", "a-long-one")
     assert is_logged_in(page)
