@@ -20,6 +20,7 @@ from tests.lab.database_shop import DatabaseShop
 from tests.lab.real_lab import lab_command, run_lab
 from tests.lab.shop import Shop, Vm
 from thems_jobs import resources
+from thems_jobs.config.platform_file import read_platform
 from thems_jobs.lab.acme_server import get_root_certificate_path
 from thems_jobs.lab.http_adapter import HostHeaderAdapter
 
@@ -45,9 +46,11 @@ class Browser(requests.Session):
         url = f"{self.computer}{path}"
         return self.request(method, url, data=form or None, timeout=30, allow_redirects=False)
 
-    def log_in(self, shop: DatabaseShop, name: str = "owner", password: str = "") -> None:
+    def log_in(self, shop: DatabaseShop, name: str = "", password: str = "") -> None:
         """Log in, by default as the administrator, with a nonce for the REST API."""
         self.visit("GET", "/wp-login.php")
+        settings = read_platform(shop.layout.platform).shop
+        name = name or (settings.administrator.name if settings else "")
         password = password or shop.layout.administrator_password.read_text().strip()
         assert self.visit("POST", "/wp-login.php", log=name, pwd=password, testcookie="1").status_code == 302
         self.headers["X-WP-Nonce"] = self.visit("GET", "/wp-admin/admin-ajax.php?action=rest-nonce").text

@@ -67,8 +67,10 @@ def without(shop: DatabaseShop, web: Vm) -> Iterator[None]:
 
     shop.ssh(web, "sudo nft insert rule inet thems input iif != lo tcp dport 80 reject with tcp reset")
     await_state(is_up=False)
-    yield
-    shop.ssh(web, "sudo systemctl reload thems-firewall")
+    try:
+        yield
+    finally:
+        shop.ssh(web, "sudo systemctl reload thems-firewall")
     await_state(is_up=True)
 
 
@@ -114,8 +116,7 @@ def test_staff_need_a_second_factor(site: DatabaseShop, page: Page, factor: str)
         send_password(page, site, factor, "a-long-one")
     assert not is_logged_in(page)
     with without(site, first), page.expect_navigation():
-        page.fill("#authcode", {"email": read_emailed_code, "totp": compute_totp}[factor](site))
-        page.evaluate("HTMLFormElement.prototype.submit.call(document.querySelector('#loginform'))")
+        page.fill("#authcode", {"email": read_emailed_code, "totp": compute_totp}[factor](site))  # that submits it
     assert is_logged_in(page), page.inner_text("body")
 
 
