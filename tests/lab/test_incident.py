@@ -30,7 +30,7 @@ def shop(full_shop: DatabaseShop) -> DatabaseShop:
     assert run_lab("site", "--dir", full_shop.layout.directory, "--parts", WOOCOMMERCE).returncode == 0
     full_shop.start("wordpress-update", "--accept-visual-changes", "--yes").wait()
     print(found := full_shop.start("tamper").wait())
-    assert not re.search(r"new (role|checkout script)", found.said), "the deployment has brought them"
+    assert not re.search(r"role|checkout script", found.said), "the deployment has brought them"
     for ids in re.findall(r"--accept (\S+)", found.report["message"]):
         full_shop.run("tamper", "--accept", ids)
     return full_shop

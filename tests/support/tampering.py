@@ -5,7 +5,7 @@ CHANGES = {
     "new privileged user mallory": """wp_insert_user(['user_login' => 'mallory', 'user_pass' => wp_generate_password(),
         'user_email' => 'mallory@example.net', 'role' => 'administrator']);""",
     "new privileged user carol": "get_user_by('login', 'carol')->add_cap('manage_options');",
-    "new role subscriber (edit_users)": "get_role('subscriber')->add_cap('edit_users');",
+    "new privileged role subscriber": "get_role('subscriber')->add_cap('edit_users');",
     "application password of": "WP_Application_Passwords::create_new_application_password(1, ['name' => 'sync']);",
     "changed site URL": """$GLOBALS['wpdb']->update($GLOBALS['wpdb']->options,
         ['option_value' => 'https://example.net'], ['option_name' => 'siteurl']);""",

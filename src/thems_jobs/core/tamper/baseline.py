@@ -14,7 +14,7 @@ from thems_jobs.core.times import format_time
 
 Snapshot = Mapping[str, frozenset[str]]
 
-SCRIPT, ROLE = "checkout script ", "role "  # begin the subjects that a deployment may add
+SCRIPT, ROLE = "checkout script ", "privileged role "  # begin the subjects that a deployment may add
 HIDDEN = "\t"  # in a trait, it precedes a digest that is not shown
 MAX_SHOWN = 4  # traits of one change
 CHANGE_ID = re.compile(r"[0-9a-f]{8}")
@@ -40,7 +40,8 @@ class Change:
         shown = [*dict.fromkeys(filter(None, (trait.partition(HIDDEN)[0] for trait in self.traits)))]
         what = ", ".join(shown[:MAX_SHOWN]) + (f" and {len(shown) - MAX_SHOWN} more" if shown[MAX_SHOWN:] else "")
         subject = f"{'new' if self.is_new else 'changed'} {self.subject}{f' ({what})' if what else ''}"
-        return f"{subject}, between {format_time(self.after, zone)} and {format_time(self.before, zone)}"
+        after, before = format_time(self.after, zone), format_time(self.before, zone)
+        return f"{subject}, {f'at {after}' if after == before else f'between {after} and {before}'}"
 
 
 @dataclass(frozen=True)

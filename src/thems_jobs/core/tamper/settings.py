@@ -28,7 +28,8 @@ OPTIONS = {
     "woocommerce_checkout_page_id": "checkout page",
 }  # fmt: skip
 PAYMENT_OPTIONS = ("woocommerce\\_%\\_settings", "woocommerce_bacs_accounts", "woocommerce-ppcp-data-common")
-SHIPPING = re.compile(r"_\d+_settings$|_(pickup_location|flat_rate|free_shipping|local_pickup)_settings$")
+# Shipping methods and integrations name their options as payment methods do.
+NO_PAYMENT = re.compile(r"_(\d+|pickup_location|flat_rate|free_shipping|local_pickup|maxmind_geolocation)_settings$")
 LABELS = ("title", "description")  # of a payment method
 SWITCHES = ("", "yes", "no", "0", "1")  # updates of gateways add such settings; none can redirect money
 UNREADABLE = "an unusual format"
@@ -56,8 +57,10 @@ def read_settings(query: Query, prefix: str) -> Snapshot | None:
 
 
 def _list_privileges(capabilities: Value) -> list[str]:
+    """Return the privileges among capabilities. For an administrator, who cannot gain any, only one stands for all."""
     granted = capabilities.items() if isinstance(capabilities, dict) else ()
-    return [name for name, value in granted if PRIVILEGE.fullmatch(name) and value not in ("", "0")]
+    found = [name for name, value in granted if PRIVILEGE.fullmatch(name) and value not in ("", "0")]
+    return ["all of an administrator"] if {"manage_options", "promote_users"} <= {*found} else found
 
 
 def _read_staff(query: Query, prefix: str, staff: Collection[str]) -> Traits:
@@ -76,7 +79,7 @@ def _read_staff(query: Query, prefix: str, staff: Collection[str]) -> Traits:
         f"SELECT {columns} {meta} WHERE {own} AND MD5(meta_value) IN ({digests})"
     ):
         users[number] = f"{_show(login)} (ID {number})"
-        for trait in (*grants.get(digest, ()), _hide(f"email {_show(email)}", email)):
+        for trait in (*grants.get(digest, ()), _hide(email and f"email {_show(email)}", email)):
             yield f"privileged user {users[number]}", trait
     passwords = query(f"SELECT u.ID, m.meta_value {meta} WHERE m.meta_key = '_application_passwords'")
     for number, text in (row for row in passwords if row[0] in users):
@@ -107,17 +110,18 @@ def _read_api_access(query: Query, prefix: str) -> Traits:
 
 
 def _read_payment(option: str, text: str) -> Traits:
-    """Yield a payment method's settings. Emails and shipping methods name their options alike."""
+    """Yield a payment method's settings, unless it is disabled: when it is enabled, all of them are new."""
     subject = f"payment settings {_show(re.sub(r'^woocommerce[_-]|_settings$', '', option))}"
     settings = unserialize(text)
+    is_email = settings and "email_type" in settings and "title" not in settings
     if settings is None:
         yield subject, _hide("", text)
-    elif not (SHIPPING.search(option) or ("email_type" in settings and "title" not in settings)):
+    elif not (NO_PAYMENT.search(option) or is_email or settings.get("enabled") == "no"):
         for name, value in settings.items():
             is_label = name in LABELS and "<" not in str(value)
-            is_decisive = value == "yes" if name == "enabled" else "mode" in name or "sandbox" in name
+            is_decisive = name == "enabled" or "mode" in name or "sandbox" in name
             if is_decisive or not (is_label or value in SWITCHES):
-                yield subject, _hide(_show(name), value)
+                yield subject, _hide("" if name.isdecimal() else _show(name), name, value)
 
 
 def _get(array: Value, key: str) -> Value:

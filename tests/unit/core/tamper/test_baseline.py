@@ -11,7 +11,7 @@ from thems_jobs.core.tamper.scripts import list_scripts
 SITE = "https://shop.example.com"
 ANNA = {"privileged user anna": frozenset({"role editor"})}
 BEN = {"privileged user ben": frozenset({"role editor"})}
-ROLE = {"role seo": frozenset({"edit_pages"})}
+ROLE = {"privileged role seo": frozenset({"edit_pages"})}
 CHAT, ADS = (list_scripts(f'<script src="https://{name}.example/a.js"></script>', SITE) for name in ("chat", "ads"))
 CLEAN = compare(Baseline("", "wp_", "one", ANNA, has_scripts=False), ANNA, CHAT, "one", 100)
 
@@ -59,7 +59,7 @@ def test_the_stored_format_is_read() -> None:
     text = """{"accepted": {"role a": ["x"]}, "checked_at": 5, "has_scripts": true, "prefix": "wp_", "release": "r",
         "shop": "",
         "changes": [{"after": 1, "before": 2, "is_new": true, "subject": "webhook 1", "traits": ["a\\t0"]}]}"""
-    assert parse_baseline(text).changes[0].describe("UTC").startswith("new webhook 1 (a), between 1970-01-01 00:00 UTC")
+    assert parse_baseline(text).changes[0].describe("UTC").startswith("new webhook 1 (a), at 1970-01-01 00:00 UTC")
     with pytest.raises(ValueError, match="no baseline"):
         parse_baseline("[]")
 

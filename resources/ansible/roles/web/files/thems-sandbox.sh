@@ -9,6 +9,7 @@ for word; do # systemd expands variables in a command line. The dot keeps final 
 	shift
 done
 trap 'systemctl stop --no-block "$unit" 2> /dev/null; exit 143' HUP INT TERM
+export SYSTEMD_ADJUST_TERMINAL_TITLE=0 SYSTEMD_TINT_BACKGROUND=0 # the title would show the arguments
 exec 3<&0
 # In the background, so that a signal is handled at once. The description keeps arguments out of the journal.
 systemd-run --quiet --pty --pipe --wait --collect --unit="$unit" --description="PHP as $user" --uid="$user" \
