@@ -81,13 +81,15 @@ def galera_recover(
     """Bootstrap Galera after a full outage.
 
     Shows which member has the newest data. The cluster is bootstrapped only if you name it with --bootstrap.
+    Without that, --yes starts the members that are switched off.
     """
     from thems_jobs.jobs import galera_recover as job
 
     platform = execute.load_platform(invocation)
     parameters = job.Parameters(bootstrap)
     execute.raise_usage_errors(job.validate(platform, parameters))
-    invocation = replace(invocation, plan_only=invocation.plan_only or not bootstrap)
+    only_shows = not (bootstrap or invocation.yes or invocation.expect_plan)
+    invocation = replace(invocation, plan_only=invocation.plan_only or only_shows)
     execute.execute_job(platform, lambda clients: job.job(platform, parameters, clients), invocation)
 
 

@@ -179,7 +179,7 @@ def _check_readable(seen: RecoveryState) -> list[Refusal]:
         Refusal(
             "recovery-unreadable", name, reason.rstrip("."),
             "uuid and seqno of every database node: this one may have the newest orders",
-            remedies.get(reason, "Bring the VM back up: without --bootstrap, galera-recover starts it."),
+            remedies.get(reason, "Bring the VM back up: galera-recover --yes starts it, without --bootstrap."),
         )
         for name, reason in seen.unread.items()
     ]  # fmt: skip
@@ -293,7 +293,7 @@ def _plan_starts(platform: Platform, facts: Facts, seen: RecoveryState) -> Plan:
     off = [vm for vm in machines if not vm.reachable and (not vm.running or vm.run.task_at)]  # or started by this run
     steps = [step for vm in off for step in chain(plan_boot(platform, facts, vm, vm.node))]
     changes = tuple(Change("repair", vm.name, vm.node, "it is switched off, so it is started") for vm in off)
-    note = "Nothing is bootstrapped yet. Galera may recover by itself; if not, this run names the newest data."
+    note = "Nothing is bootstrapped yet: the run halts when it can name the node with the newest data."
     return Plan(tuple(steps), changes=changes, notes=(note,))
 
 
