@@ -98,7 +98,7 @@ def test_cron_warns_ahead_of_events_that_do_not_fit_together_and_claims_the_firs
     platform = shop.schedule.platform
     network = platform.tiers["balancer"].network
     network = replace(network, addresses=f"{network.addresses.partition('-')[0]}-192.0.2.80")
-    wide = replace(platform.tiers["balancer"], maximum=6, memory_mib=31168, network=network)
+    wide = replace(platform.tiers["balancer"], maximum=6, memory_mib=31296, network=network)
     shop.schedule.platform = shop.schedule.world.platform = replace(platform, tiers=platform.tiers | {"balancer": wide})
     sale = replace(shop.event("sale", 600, 7 * 86400, 6), tiers={"web": 6})
     launch = replace(shop.event("launch", 3 * 86400, 86400, 0), tiers={"balancer": 6})
