@@ -91,7 +91,7 @@ def test_staff_are_not_rate_limited_on_xml_rpc(shop: LoopbackShop, key: tuple[st
     assert {answer.status_code for answer in anna} == {200}
     assert "faultCode" not in anna[-1].text
     assert "X-Known" not in anna[0].headers
-    guesses = [shop.ask("/xmlrpc.php", "POST", "192.0.2.3", data=CALL.format(0, key[0], n)) for n in range(24)]
+    guesses = [shop.ask("/xmlrpc.php", "POST", "192.0.2.3", data=CALL.format(0, "anna", n)) for n in range(24)]
     assert guesses[-1].status_code == 429, "guesses from the same IP address must be limited"
 
 

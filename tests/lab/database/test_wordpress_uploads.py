@@ -57,6 +57,19 @@ def test_an_image_is_in_the_store_with_all_its_sizes(editor: Browser, database_s
     assert gone.status_code in (403, 404), "it was deleted"
 
 
+def test_the_sandbox_starts_beside_a_hung_mount_and_gets_the_new_one(
+    editor: Browser, database_shop: DatabaseShop
+) -> None:
+    for vm in database_shop.tier("web"):
+        database_shop.ssh(vm, "sudo systemctl kill --signal=STOP thems-uploads && sudo thems-sandbox shop true")
+        database_shop.ssh(vm, "sudo systemctl kill --signal=KILL thems-uploads")
+
+    def are_stored() -> bool:
+        return {upload(editor, "after-a-crash.png", picture(60, 40)).status_code for _ in range(6)} == {201}
+
+    eventually(are_stored, "PHP does not see the new mount", 60)
+
+
 def test_a_purged_image_is_deleted_everywhere(editor: Browser, database_shop: DatabaseShop) -> None:
     """All its sizes are removed, also from the cache of every load balancer."""
     shop, paths = database_shop, paths_of(upload(editor, "scarf.png", picture()).json())
