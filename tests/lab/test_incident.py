@@ -74,7 +74,7 @@ def test_an_incident_locks_the_attacker_out_while_customers_buy(shop: DatabaseSh
     intruder.log_in(shop)
     shop.ssh(web[0], f"sudo -u shop touch /var/tmp/left-behind-{number}")
     began = time.time()
-    with shopping(shop):
+    with shopping(shop, changes_key=True):
         run = shop.run("incident", "--evidence", str(shop.folder / f"evidence-{number}"), "--yes")
     shop.expect_no_ringing_alert(began, but=ALERT)
     print(run)

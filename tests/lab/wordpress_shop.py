@@ -1,6 +1,7 @@
 """The tests' WordPress shop: its site directory, its web servers, and its customers."""
 
 import json
+import re
 import shutil
 import struct
 import subprocess
@@ -25,6 +26,7 @@ from thems_jobs.lab.acme_server import get_root_certificate_path
 from thems_jobs.lab.http_adapter import HostHeaderAdapter
 
 VERSION = "Version: "
+OLD_NONCE = r"POST /wp-json/wc/store/v1/\S+: HTTP 403"
 PAGE_S = 120  # the longest that a page may take
 
 
@@ -141,8 +143,11 @@ def releases(shop: DatabaseShop) -> set[str]:
 
 
 @contextmanager
-def shopping(shop: DatabaseShop) -> Iterator[None]:
-    """Generate traffic and orders during the block. No request may fail and no order may be lost."""
+def shopping(shop: DatabaseShop, changes_key: bool = False) -> Iterator[None]:
+    """Generate traffic and orders during the block. No request may fail and no order may be lost.
+
+    With `changes_key`, the Store API may refuse a few nonces of the old shop key.
+    """
     stop = shop.folder / "stop"
     stop.unlink(missing_ok=True)
     crowd = lab_command(
@@ -156,7 +161,12 @@ def shopping(shop: DatabaseShop) -> Iterator[None]:
             stop.touch()
             said, _ = visitors.communicate(timeout=90)
             print(said)
-        assert visitors.returncode == 0, said
+        failures = re.findall(r"^(\d+) times: (.*)", said, re.MULTILINE)
+        if changes_key and failures:
+            assert all(re.fullmatch(OLD_NONCE, what) and int(count) <= 4 for count, what in failures), said
+            assert re.search(r" 0 failed\.$.*^(\d+) orders acknowledged, \1 of", said, re.MULTILINE | re.DOTALL), said
+        else:
+            assert visitors.returncode == 0, said
         assert "orders acknowledged" in said
 
 
