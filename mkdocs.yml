@@ -38,6 +38,8 @@ nav:
       - how-to/rebooting-a-node.md
       - how-to/import-a-shop.md
       - how-to/deploy-wordpress.md
+      - how-to/staging-site.md
+      - how-to/anonymize.md
       - how-to/site-manifest.md
       - how-to/plugins.md
       - how-to/email.md

@@ -29,7 +29,7 @@ conflicts:
     instead: Translate elsewhere, and put the files into the directory that `translations` names in the site manifest.
   staging:
     reason: It copies WordPress into a subdirectory, where PHP does not run.
-    instead: Every update has a staging test. For a permanent staging site, provision a second platform.
+    instead: Every update has a staging test. For a staging site, run thems-jobs staging up.
 
 plugins:
   advanced-custom-fields:

@@ -39,6 +39,7 @@ REPORTING = (
     "provision", "scale", "os-upgrade", "os-rollback", "galera-health", "galera-recover", "backup", "restore-test",
     "restore", "wordpress-update", "wordpress-rollback", "certificate", "autoscale", "load-test", "incident", "tamper",
 )  # fmt: skip
+SILENT = ("convert", "password")  # subcommands without a report
 MARK = "THEMS_TEST_RUN"  # environment variable that marks a run and its children
 RUN_S = 900  # upper bound for any run, on two busy cores
 STOP_S = 20  # Jenkins kills a process this long after SIGTERM
@@ -244,7 +245,7 @@ class Shop:
         mark = uuid.uuid4().hex
         command = [*before, str(self.program), *arguments]
         report_dir = None
-        if arguments[0] in REPORTING or (arguments[0] == "import" and arguments[1] != "convert"):
+        if arguments[0] in REPORTING or (arguments[0] in ("import", "staging") and arguments[1] not in SILENT):
             report_dir = self.folder / mark
             command += ["--report-dir", str(report_dir)]
         platform = platform or self.platform_file or self.layout.platform

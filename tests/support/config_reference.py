@@ -60,7 +60,7 @@ def _render_section(section: Schema, prefix: str, definitions: Schema) -> Iterat
     yield "\n".join(rows) + "\n"
     for name, key in section["properties"].items():
         path, inner = f"{prefix}{name}", _resolve(key, definitions)
-        if values := inner.get("additionalProperties"):
+        if isinstance(values := inner.get("additionalProperties"), dict):
             path, inner = f"{path}.NAME", _resolve(values, definitions)
         if items := inner.get("items"):
             inner = _resolve(items, definitions)
@@ -83,6 +83,8 @@ def _format_type(key: Schema, definitions: Schema) -> str:
         return "section"
     if "items" in shape:
         return f"list of {_format_type(shape['items'], definitions)}"
+    if shape.get("additionalProperties") is True:
+        return "map of values"
     if "additionalProperties" in shape:
         return f"map of {_format_type(shape['additionalProperties'], definitions)}"
     return "values" if isinstance(shape["type"], list) else str(shape["type"])

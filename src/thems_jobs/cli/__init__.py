@@ -33,6 +33,7 @@ from thems_jobs.cli import (
     restore,
     routine,
     shop,
+    staging,
     status,
     store,
     tamper,
@@ -50,7 +51,9 @@ SECTIONS = {
         "init", "up", "jobs-sync plan|apply", "import …", "validate", "doctor", "fetch-binaries", "template build",
     ),
     "Capacity": ("provision", "scale", "autoscale", "warm-pool", "load-test"),
-    "Updates": ("wordpress-update", "wordpress-rollback", "os-upgrade", "os-rollback", "certificate"),
+    "Updates": (
+        "wordpress-update", "wordpress-rollback", "staging up|down", "os-upgrade", "os-rollback", "certificate",
+    ),
     "Daily tasks": ("wp COMMAND", "ssh NAME", "db shell|dump", "maintenance on|off", "purge"),
     "Backup and recovery": (
         "backup", "restore", "binlog list|collect", "restore-test", "store-replicate", "failover", "galera-health",
@@ -151,6 +154,7 @@ app.add_typer(machines.template, name="template")
 app.add_typer(chores.database, name="db")
 app.add_typer(import_shop.app, name="import")
 app.add_typer(restore.binlog, name="binlog")
+app.add_typer(staging.app, name="staging")
 app.add_typer(jenkins.app, name="jobs-sync")
 
 

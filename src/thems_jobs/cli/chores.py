@@ -109,13 +109,19 @@ def dump(
         Path | None,
         typer.Argument(help="A new file; .gz compresses it; - is standard output. [default: DATABASE-TIME.sql]"),
     ] = None,
+    anonymize: Annotated[
+        bool, typer.Option("--anonymize", help="Mask customers, and leave out secrets and what has no rule.")
+    ] = False,
 ) -> None:
     """Write an SQL dump of the shop's database.
 
     The dump is one consistent snapshot, taken without locks, on another member than the writer if possible.
     """
-    from thems_jobs.ops.chores.dump import build_dump_command, save_dump, stream_dump
+    from thems_jobs.clients.mysql.shell import SqlShell
+    from thems_jobs.ops.chores.dump import build_dump_command, save_dump, stream_dump, write_pieces
     from thems_jobs.ops.chores.sessions import choose_member
+    from thems_jobs.ops.shop.anonymize import ADD_RULES, Anonymizer
+    from thems_jobs.ops.shop.repository import SiteFiles
 
     platform = execute.load_platform(invocation)
     cluster = _require_cluster(platform)
@@ -123,14 +129,22 @@ def dump(
     file = file or Path(f"{name}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}.sql")
     if str(file) != "-" and file.exists():
         execute.raise_usage_errors([f"{file}: it exists, expected the name of a new file."])
+    execute.raise_usage_errors([NO_SHOP] if anonymize and not platform.shop else [])
+    site = SiteFiles(platform.shop).load_manifest() if anonymize and platform.shop else None
     with audited(platform, invocation) as task:
         member = choose_member(platform, task.clients, writes=False)
         start = partial(task.clients.ssh.spawn, member.address, ["sudo", *build_dump_command(cluster.flavour, name)])
+        masker = Anonymizer(SqlShell(task.clients.ssh, member.name, member.address, name), site) if site else None
+        stream = partial(write_pieces, masker.stream_dump()) if masker else partial(stream_dump, member.name, start)
+        print(f"Dumping the database from {member.name} …", file=sys.stderr)
         if str(file) == "-":
-            size, where = stream_dump(member.name, start, sys.stdout.buffer.write), "standard output"
+            size, where = stream(sys.stdout.buffer.write), "standard output"
         else:
-            size, where = save_dump(member.name, start, file), str(file)
-        task.message = f"Dumped {size / 2**20:.1f} MiB of SQL from {member.name} to {where}."
+            size, where = save_dump(stream, file), str(file)
+        if gaps := masker and masker.report.describe():
+            print(*gaps, ADD_RULES, sep="\n", file=sys.stderr)
+        kind = "anonymized SQL" if masker else "SQL"
+        task.message = f"Dumped {size / 2**20:.1f} MiB of {kind} from {member.name} to {where}."
         print(task.message, file=sys.stderr)
 
 

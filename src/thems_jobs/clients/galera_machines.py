@@ -148,6 +148,10 @@ class GaleraMachines:
         with parsing_response(name, "thems-galera lend", StepFailed):
             return asdict(parse_result(StagingDatabase, result))
 
+    def start_empty_database(self, name: str, address: str, user: str, database: str) -> None:
+        """Start a staging database without data or accounts on a temporary VM."""
+        self._run(name, address, ["lend", "--user", user, "--empty", database], RECOVER_S, "")
+
     def read_passwords(self, address: str) -> dict[str, str]:
         """Return the passwords of a member's last Ansible run, by account; {} if it was never configured."""
         process = self._ssh.run(address, ["sudo", "cat", ACCOUNTS])

@@ -55,8 +55,13 @@ class Repository:
             r"refs/tags/(\S+)$", self._run_remote("ls-remote", "--tags", "--refs", self.url), re.MULTILINE
         )
 
+    def list_branches(self) -> list[str]:
+        """Return the remote's branches. Raise Unreachable if git fails."""
+        self.folder.mkdir(parents=True, exist_ok=True)
+        return re.findall(r"refs/heads/(\S+)$", self._run_remote("ls-remote", "--heads", self.url), re.MULTILINE)
+
     def fetch(self, ref: str = "HEAD") -> Path:
-        """Check out a tag or the remote HEAD and return the working tree. Raise Unreachable if git fails."""
+        """Check out a ref and return the working tree. Raise Unreachable if git fails."""
         try:
             return self._check_out(ref)
         except Unreachable as error:

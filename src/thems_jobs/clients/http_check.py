@@ -1,5 +1,6 @@
 """HTTP health checks, warm-up and synthetic traffic for web servers."""
 
+import base64
 import http.client
 import re
 import secrets
@@ -49,6 +50,12 @@ class WebCheck:
             detail = f"returned {response.status}, expected {status}: {_excerpt(response.body)}"
             raise Transient(name, f"http://{address}:{port}{path} {detail}")
         return response.seconds
+
+    def fetch_status(self, address: str, port: int, url: str, encrypted: bool, login: str) -> int:
+        """Return the status of a URL at a load balancer, for `login` (USER:PASSWORD). Raise Transient without one."""
+        return _get(
+            url, address, port, urlsplit(url).path, WARM_TIMEOUT_S, url, encrypted=encrypted, login=login
+        ).status
 
     def fetch_text(self, name: str, address: str, port: int, path: str) -> str:
         """Return the start of a page's body on one line, whatever its status. Raise Transient without a response."""
@@ -138,7 +145,7 @@ def _excerpt(body: str) -> str:
 
 def _get(
     name: str, address: str, port: int, path: str, timeout_s: float, site: str = "", *, encrypted: bool = False,
-    agent: str = USER_AGENT,
+    agent: str = USER_AGENT, login: str = "",
 ) -> _Response:  # fmt: skip
     """Request a page on a new connection: over TLS if `encrypted`, otherwise as the load balancers forward it.
 
@@ -147,6 +154,8 @@ def _get(
     started, visited = time.monotonic(), urlsplit(site)
     connection = http.client.HTTPConnection(address, port, timeout=timeout_s)
     headers = {"Connection": "close", "User-Agent": agent}
+    if login:
+        headers["Authorization"] = f"Basic {base64.b64encode(login.encode()).decode()}"
     if site:
         headers |= {"Host": visited.netloc, "X-Forwarded-Proto": visited.scheme}
     try:

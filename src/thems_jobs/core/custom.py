@@ -13,7 +13,7 @@ from thems_jobs.core.schema.platform import Platform
 ALL_TIERS = "all"  # as Ansible's group
 HOOKED_JOBS = (
     "accept-host-keys", "backup", "certificate", "galera-recover", "import", "load-test", "os-rollback", "os-upgrade",
-    "provision", "restore", "restore-test", "scale", "template-build", "warm-pool", "wordpress-rollback",
+    "provision", "restore", "restore-test", "scale", "staging", "template-build", "warm-pool", "wordpress-rollback",
     "wordpress-update",
 )  # fmt: skip
 ONE_AT_A_TIME = (

@@ -19,11 +19,12 @@ class Phase(StrEnum):
     SENDING = "sending"  # out of service, but running until its logs are shipped; see machines/idle.py
     KEPT = "kept"  # replaced by an OS upgrade, stopped and retained for rollback; see machines/idle.py
     READY = "ready"  # configured and stopped, in the warm pool; see planners/warm_pool.py
+    STAGING = "staging"  # a temporary VM that runs a staging site; see machines/staging_sites.py
 
 
 SWITCHED_OFF = (Phase.KEPT, Phase.READY)  # stopped deliberately: these VMs use only disk space
 SERVED = (Phase.SERVING, Phase.DRAINING, Phase.SENDING)  # these VMs have served traffic, so they have logs
-IDLE = (Phase.SENDING, *SWITCHED_OFF)  # no capacity, but they occupy names, VMIDs and disks
+IDLE = (Phase.SENDING, Phase.STAGING, *SWITCHED_OFF)  # no capacity, but they occupy names, VMIDs and disks
 
 
 @dataclass(frozen=True)
@@ -48,6 +49,10 @@ class Stamp:
     host_key: str = ""  # its SSH host key, read through the guest agent before the first connection
     data: str = ""  # data position of a standby VM (Galera: "uuid:seqno"); "" if it holds no data
     temporary: bool = False  # it was cloned for one task, and must never serve; see planners/temporary_vms.py
+    site: str = ""  # the URL of the staging site for which it was cloned
+    branch: str = ""  # of that site
+    commit: str = ""
+    until: float = 0.0  # Unix time at which that site expires
 
 
 # Proxmox locks that mark an incomplete VM. With any other lock, the VM is complete and may be serving.
@@ -106,12 +111,12 @@ class RunMemory:
     reset: bool = False  # it was powered off because it hung
     renewed: bool = False  # it has been reconfigured, but does not serve again yet
     warm: bool = False  # it has been checked and warmed up since then
-    prepared: bool = False  # it has downloaded the packages for its upgrade
+    prepared: bool = False  # it has downloaded the packages for its upgrade, or has a staging site's data
     packages: str = ""  # the template build that it was upgraded to in place
     lost_versions: tuple[str, ...] = ()  # that the rollback of its packages could not restore, each with the reason
     returns: int = 0  # attempts to rejoin its cluster with new packages
     failures: int = 0  # of its steps with new packages
-    smoke_tested: bool = False  # as a canary, it has done its tier's real work
+    smoke_tested: bool = False  # as a canary or a staging site, it has done its tier's real work
     outage: str = ""  # what customers met after it had handed the VIP or the writes over
     failed_back: bool = False  # it has taken them back, and that has ended the outage
     soak: str = ""  # canary result: "" if too early, SOAK_OK_SO_FAR, PASSED, or how it is worse than its peers
@@ -185,7 +190,7 @@ class Machine:
 
     @property
     def idle(self) -> bool:
-        """True if the VM provides no capacity: it is stopped deliberately, or only ships its remaining logs."""
+        """True if the VM provides no capacity: it is stopped deliberately, only ships logs, or is on staging."""
         return self.phase in IDLE
 
     @property
@@ -435,6 +440,10 @@ class Facts:
     def list_standby(self, tier: str) -> list[Machine]:
         """Return a tier's standby VMs (its warm pool), lowest number first."""
         return self._in_phase(tier, Phase.READY)
+
+    def list_staging(self, tier: str) -> list[Machine]:
+        """Return a tier's VMs that run a staging site, lowest number first."""
+        return self._in_phase(tier, Phase.STAGING)
 
     def _in_phase(self, tier: str, phase: Phase) -> list[Machine]:
         mine = (m for m in self.machines.values() if m.tier == tier and m.phase is phase)

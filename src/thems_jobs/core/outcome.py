@@ -141,7 +141,7 @@ def build_machine_rows(facts: Facts) -> tuple[MachineRow, ...]:
 
 
 def _describe_phase(machine: Machine) -> str:
-    if machine.temporary:
+    if machine.temporary and not machine.idle:
         return TEMPORARY
     return str(machine.phase or ("template" if machine.template else "cloning"))
 

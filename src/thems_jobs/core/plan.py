@@ -4,9 +4,9 @@ import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from typing import Literal
+from typing import Any, Literal
 
-TEMPORARY = "temporary"  # marks a temporary VM: as the note of its clone step, and instead of its phase in reports
+TEMPORARY = "temporary"  # marks a temporary VM: in the note of its clone step, and instead of its phase in reports
 
 
 @dataclass(frozen=True)
@@ -73,6 +73,9 @@ class Action(StrEnum):
     BACKUP = "backup", ActionInfo("copy", "backing up", assumed_s=60, needs_no_approval=True)
     VERIFY_BACKUP = "verify-backup", ActionInfo("copy", "verifying the backup", assumed_s=60)
     LOAD_TEST = "load-test", ActionInfo("compare", "ramping up shoppers", assumed_s=720)
+    LOAD_STAGING = "load-staging", ActionInfo("copy", "loading anonymized data", "has anonymized data", assumed_s=60)
+    DEPLOY_STAGING = "deploy-staging", ActionInfo(
+        "configure", "deploying the branch", "has the branch", assumed_s=30, note_is_approved=True)  # fmt: skip
     REPLAY = "replay", ActionInfo("copy", "replaying the binlog", assumed_s=120, note_is_approved=True)
     CLOSE_SHOP = "close-shop", ActionInfo("record", "closing it for the import", "closed for the import")
     SYNC_SHOP = "sync-shop", ActionInfo("copy", "copying tables and uploads", assumed_s=120, note_is_approved=True)
@@ -168,6 +171,12 @@ class Action(StrEnum):
     CREATE_JOB = "create-job", ActionInfo("jenkins", "creating the job", note_is_approved=True)
     UPDATE_JOB = "update-job", ActionInfo("jenkins", "updating the job", note_is_approved=True)
     DISABLE_JOB = "disable-job", ActionInfo("jenkins", "disabling the job", note_is_approved=True)
+
+
+def read_clone_note(note: str) -> dict[str, Any]:
+    """Return the stamp's fields for the note of a clone step. A staging site's URL follows TEMPORARY."""
+    word, _, site = note.partition(" ")
+    return {"temporary": True, "site": site} if word == TEMPORARY else {}
 
 
 def get_timeout_reference(action: Action) -> str:

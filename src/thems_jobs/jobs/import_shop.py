@@ -38,7 +38,7 @@ from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.perform import guard_by_lease, perform
 from thems_jobs.ops.roles.web import observe_releases
 from thems_jobs.ops.shop.database import connect_as_shop
-from thems_jobs.ops.shop.publish import Release, build_install_settings, publish_release
+from thems_jobs.ops.shop.publish import Release, publish_release
 from thems_jobs.ops.shop.staging import StagingEnvironment
 
 OLD_REQUESTS_S, NEW_REQUESTS_S = 120.0, 10.0  # for requests in flight; ProxySQL's pooled sessions never end
@@ -215,10 +215,9 @@ class _Import:
             )
 
     def _test(self, facts: Facts, step: Step) -> StepResult:
-        release, shop = self.parameters.release, self.platform.shop
-        assert release and shop  # noqa: S101, PT018 - it is not a rollback
-        about, web = build_install_settings(shop, release.site), facts.machines[step.target]
-        staging = StagingEnvironment(self.platform, self.clients, facts, web, about, site=release.site)
+        release = self.parameters.release
+        assert release  # noqa: S101 - it is not a rollback
+        staging = StagingEnvironment(self.platform, self.clients, facts, facts.machines[step.target], release.site)
         result = compare_shops(staging, step.note, self.goal.url, self.parameters.accept_visual_changes)
         return result if result.error else replace(result, record=self._save(facts, tested=step.note))
 

@@ -1,7 +1,6 @@
 """The `load-test` command: ramp up shoppers on a staging copy, and store what one VM of each tier handles."""
 
 import logging
-import secrets
 import threading
 from collections.abc import Mapping, Sequence
 from contextlib import closing
@@ -29,6 +28,7 @@ from thems_jobs.errors import StepFailed, ThemsError, parsing_response
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.perform import guard_by_lease, perform
+from thems_jobs.ops.shop.repository import SiteFiles
 from thems_jobs.ops.shop.staging import StagingCopy, build_bypass_pattern
 
 log = logging.getLogger(__name__)
@@ -93,8 +93,7 @@ class _LoadTest:
     def _measure(self, platform: Platform, clients: Clients, facts: Facts, web: Machine) -> Capacity:
         shop, cluster, limits = platform.shop, get_cluster_config(platform), self.parameters.limits
         assert shop and cluster  # noqa: S101, PT018 - see validate
-        admin = {"name": shop.administrator.name, "email": shop.administrator.email, "password": secrets.token_hex()}
-        copy = StagingCopy(platform, clients, facts, web, {"title": "", "language": "", "administrator": admin})
+        copy = StagingCopy(platform, clients, facts, web, SiteFiles(shop).load_manifest())
         copy.start_database()
         copy.serve(facts.known_record.delivered.release)
         machines = [web, find_temporary_vm(platform, facts, cluster.tier) or web]

@@ -11,7 +11,7 @@ from thems_jobs.clients.haproxy import Balancers
 from thems_jobs.clients.s3 import Objects
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.machines.identity import find_tier
-from thems_jobs.core.roles.balancer import list_certificate_domains
+from thems_jobs.core.roles.balancer import list_shop_domains
 from thems_jobs.core.roles.store import get_replica, list_endpoints
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.store import Store
@@ -35,7 +35,7 @@ class ObjectVersions:
 
 def read(platform: Platform, texts: Sequence[str]) -> tuple[PurgeTarget, ...]:
     """Parse URLs or paths into purge targets. Raise UsageError with a message for each invalid one."""
-    if not list_certificate_domains(platform):
+    if not list_shop_domains(platform):
         raise UsageError("usage", "", ["The platform file has no shop, so there is nothing to purge."])
     parsed = [_parse_target(platform, text) for text in texts]
     if errors := [one for one in parsed if isinstance(one, str)]:
@@ -46,7 +46,7 @@ def read(platform: Platform, texts: Sequence[str]) -> tuple[PurgeTarget, ...]:
 def _parse_target(platform: Platform, text: str) -> PurgeTarget | str:
     """Parse a URL or path as copied from a browser. Return the target, or an error message."""
     url = urlsplit(text)
-    names = list_certificate_domains(platform)
+    names = list_shop_domains(platform)
     if url.scheme and (url.scheme not in ("http", "https") or url.hostname not in names):
         return f"{text}: expected a URL of the shop ({', '.join(names) or 'it has none'})."
     path = "/" + unquote(url.path).lstrip("/")
@@ -125,7 +125,7 @@ def purge_at(
         for name in stored | {one.name}:
             paths[quote(buckets[one.bucket].path + name, safe=URL_SAFE_CHARACTERS)] = f"{one.bucket}/{name}"
     media = {path: name for path, name in paths.items() if name}
-    seen = balancers.purge(hosts, list_certificate_domains(platform)[0], [*media.values()], [*paths])
+    seen = balancers.purge(hosts, list_shop_domains(platform)[0], [*media.values()], [*paths])
     for host, statuses in seen.items():
         if isinstance(statuses, Unknown):
             results.append(PurgeResult(host, "", None, f"is unreachable: {statuses.reason}"))

@@ -25,7 +25,7 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import ThemsError, UsageError
 from thems_jobs.ops import binlog_archive
 from thems_jobs.ops.binlog_archive import Progress, Replay
-from thems_jobs.ops.chores.dump import save_dump
+from thems_jobs.ops.chores.dump import save_dump, stream_dump
 from thems_jobs.ops.clients import Clients, build_job, require_database_clients
 from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.perform import perform
@@ -133,7 +133,7 @@ def _replay(parameters: Parameters, prepared: Replay, database: str, clients: Cl
     if parameters.export or isinstance(source, str):
         assert parameters.export  # noqa: S101 - a backup by name is only replayed for an export
         start = partial(machines.start_export, machine.address, database, parameters.tables)
-        size = save_dump(machine.name, start, parameters.export)
+        size = save_dump(partial(stream_dump, machine.name, start), parameters.export)
         return f"{done}; {humanize.format_mib(size / 2**20) if size > 2**20 else f'{size:,} bytes'} of SQL written"
     count, last = max(([int(word) for word in row.split()] for row in rows if row), default=(None, 0))
     start = partial(machines.start_replayed_backup, machine.address)

@@ -49,7 +49,7 @@ from thems_jobs.ops.roles.web import observe_modified_files, observe_releases, r
 from thems_jobs.ops.shop.build_release import ReleaseBuilder
 from thems_jobs.ops.shop.error_watch import BASELINE_S, Switches, find_new_errors, judge_suspicion, watch_fatal_errors
 from thems_jobs.ops.shop.known_plugins import read_known_plugins
-from thems_jobs.ops.shop.publish import Release, build_install_settings, publish_release
+from thems_jobs.ops.shop.publish import Release, publish_release
 from thems_jobs.ops.shop.repository import SiteFiles
 from thems_jobs.ops.shop.staging import StagingEnvironment, is_release_broken, run_staging_test
 
@@ -253,7 +253,7 @@ def perform_steps(
 def _test_release(platform: Platform, parameters: Parameters, clients: Clients, facts: Facts, step: Step) -> StepResult:
     """Test the release on a temporary VM. If it fails and the PHP error names no component, bisect the updates."""
     site, web, shop = parameters.site, facts.machines[step.target], _shop_of(platform)
-    environment = StagingEnvironment(platform, clients, facts, web, build_install_settings(shop, site), site=site)
+    environment = StagingEnvironment(platform, clients, facts, web, site)
     done = run_staging_test(
         environment, facts.known_record.delivered.release, step.note, parameters.accept_visual_changes
     )

@@ -52,7 +52,7 @@ def _write_settings(folder: Path) -> None:
     make_certificate("ACME CA", folder / "ca.key", folder / "ca.pem", f"IP:{ROUTER_ADDRESS}")
     _run(folder, "openssl", "ecparam", "-name", "prime256v1", "-genkey", "-noout", "-out", "account.key")
     (folder / "account.key").chmod(0o600)
-    (folder / "hosts").write_text(f"127.0.0.1 localhost\n{BALANCERS[0]} {SHOP_NAME}\n")
+    (folder / "hosts").write_text(f"127.0.0.1 localhost\n{BALANCERS[0]} {SHOP_NAME} staging.{SHOP_NAME}\n")
     (folder / "pebble.json").write_text(json.dumps({"pebble": {
         "listenAddress": f"{ROUTER_ADDRESS}:{PORT}", "managementListenAddress": f"{ROUTER_ADDRESS}:{MANAGEMENT}",
         "certificate": "ca.pem", "privateKey": "ca.key", "httpPort": BALANCERS[1], "tlsPort": 9,

@@ -4,7 +4,7 @@ from thems_jobs.clients import edge_machines
 from thems_jobs.core.checks import Check, describe_error, report_next_step, report_unknown
 from thems_jobs.core.edges.edges import describe_edge_problem, describe_edge_state
 from thems_jobs.core.edges.geodns import describe_dns_records, is_dns_only
-from thems_jobs.core.roles.balancer import list_certificate_domains
+from thems_jobs.core.roles.balancer import list_shop_domains
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import ThemsError
 from thems_jobs.ops.clients import Clients
@@ -26,7 +26,7 @@ def _checks(platform: Platform, clients: Clients, name: str, address: str, has_o
     try:
         edge = edge_machines.fetch_state(clients.ssh, name, address)
         found = edge_machines.can_reach(clients.ssh, address, origin, port)
-        resolves = address in edge_machines.resolve_names(clients.ssh, address, list_certificate_domains(platform))
+        resolves = address in edge_machines.resolve_names(clients.ssh, address, list_shop_domains(platform))
     except ThemsError as error:
         return [report_unknown(name, describe_error(error), required, error.remedy or remedy)]
     problem = describe_edge_problem(edge)

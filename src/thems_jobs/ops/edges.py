@@ -23,7 +23,7 @@ from thems_jobs.core.edges.geodns import list_name_servers, list_zones
 from thems_jobs.core.facts import Facts, Unknown
 from thems_jobs.core.job import RefreshScope, StepResult
 from thems_jobs.core.plan import Action, Step
-from thems_jobs.core.roles.balancer import BalancerFacts, list_certificate_domains
+from thems_jobs.core.roles.balancer import BalancerFacts, list_shop_domains
 from thems_jobs.core.schema.edges import EDGE, Host
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import StepFailed, ThemsError
@@ -57,7 +57,7 @@ def build_variables(platform: Platform) -> dict[str, Any]:
     return {
         "thems_role": EDGE,
         "thems_platform": platform.name,
-        "edge_names": list(list_certificate_domains(platform)),
+        "edge_names": list(list_shop_domains(platform)),
         "edge_origin": f"{origin}:{port}",
         "edge_origin_http": f"{origin}:{balancing.port}",
         "edge_origin_ca": Path(edges.ca_file).read_text() if edges.ca_file else "",

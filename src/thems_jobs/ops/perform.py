@@ -21,7 +21,7 @@ from thems_jobs.core.machines.identity import (
     write_stamp,
 )
 from thems_jobs.core.machines.lifecycle import cannot_start
-from thems_jobs.core.plan import TEMPORARY, Action, Step
+from thems_jobs.core.plan import Action, Step, read_clone_note
 from thems_jobs.core.record import Intent, Record
 from thems_jobs.core.roles import registry
 from thems_jobs.core.rules import FULL_WEIGHT
@@ -131,7 +131,7 @@ def _clone(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Ma
     build = facts.templates[machine.tier][0].build
     stamp = Stamp(
         platform.name, machine.name, machine.vmid, machine.tier, Phase.BUILDING, image=build, since=facts.at,
-        temporary=step.note == TEMPORARY,
+        **read_clone_note(step.note),
     )  # fmt: skip
     clone = partial(
         clients.proxmox.clone, vmid=machine.vmid, name=machine.name, pool=platform.proxmox.pool,
@@ -207,7 +207,7 @@ def _hold_for_logs(platform: Platform, clients: Clients, facts: Facts, step: Ste
     machine = facts.machines[step.target]
     with suppress(Unreachable):  # an unreachable VM holds no VIP
         clients.ssh.run(machine.address, ["sudo", "systemctl", "mask", "--now", "keepalived.service"])
-    learned = _enter_phase(platform, clients, facts, machine, Phase.SENDING)
+    learned = enter_phase(platform, clients, facts, machine, Phase.SENDING)
     return StepResult(learned=learned, message=HELD_FOR_LOGS.format(machine.name))
 
 
@@ -254,7 +254,7 @@ _PHASES = {Action.RETAIN: Phase.KEPT, Action.PARK: Phase.READY, Action.WAKE: Pha
 
 
 def _mark(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    marked = _enter_phase(platform, clients, facts, facts.machines[step.target], _PHASES[step.action])
+    marked = enter_phase(platform, clients, facts, facts.machines[step.target], _PHASES[step.action])
     return {**marked, "data": ""}
 
 
@@ -269,7 +269,7 @@ def _accept_host_key(platform: Platform, clients: Clients, facts: Facts, step: S
     if machine.phase is None or clients.ssh.has_other_host_key(machine.address):
         detail = f"the SSH server at {machine.address} does not have the host key that the VM's guest agent reports."
         raise IdentityMismatch(machine.name, detail, "Nothing was accepted. Check whether another host has this IP.")
-    stamped = _enter_phase(platform, clients, facts, machine, machine.phase)
+    stamped = enter_phase(platform, clients, facts, machine, machine.phase)
     return {**stamped, "host_key": step.note, "host_key_changed": False, "converged": machine.converged}
 
 
@@ -317,12 +317,13 @@ def check_unlocked(machine: Machine, config: VmConfig) -> None:
         raise VmLocked(machine.name, config.lock)
 
 
-def _enter_phase(
-    platform: Platform, clients: Clients, facts: Facts, machine: Machine, phase: Phase
+def enter_phase(
+    platform: Platform, clients: Clients, facts: Facts, machine: Machine, phase: Phase, **more: Any
 ) -> Mapping[str, Any]:
     """Store a VM's new phase in its stamp and tags. Protect a serving VM, and disable `onboot` on a powered-off one.
 
-    Nothing is written if the phase is unchanged, so a VM that Proxmox is backing up can still be undrained.
+    `more` are further fields of the stamp. Nothing is written if all is unchanged, so a VM that Proxmox is backing up
+    can still be undrained.
     """
     config = _verify_identity(platform, clients, machine)
     old = read_stamp(config.description)
@@ -331,7 +332,7 @@ def _enter_phase(
         old, phase=phase, host_key=machine.host_key or old.host_key, converged=machine.converged or old.converged,
         image=machine.build if phase is Phase.SERVING else old.image,
         since=old.since if old.phase is phase else facts.at,
-        data=machine.run.data if phase is Phase.READY else "" if phase is Phase.SERVING else old.data,
+        data=machine.run.data if phase is Phase.READY else "" if phase is Phase.SERVING else old.data, **more,
     )  # fmt: skip
     protected, tags = phase is Phase.SERVING, merge_tags(platform, stamp, config.tags)
     if (stamp, set(tags), protected) != (old, set(config.tags), config.protection):
@@ -365,7 +366,7 @@ def _each(facts: Facts, steps: Sequence[Step], effect: Callable[[Machine], Mappi
 def _converge(platform: Platform, clients: Clients, facts: Facts, steps: Sequence[Step]) -> dict[str, StepResult]:
     def mark_outdated(machine: Machine) -> Mapping[str, Any]:
         outdated = replace(machine, converged=mark_roles_outdated(get_applied_digest(machine)))
-        return _enter_phase(platform, clients, facts, outdated, Phase.SERVING)
+        return enter_phase(platform, clients, facts, outdated, Phase.SERVING)
 
     return converge(platform, clients, facts, steps, lambda step: _each(facts, [step], mark_outdated)[step.key])
 
@@ -410,7 +411,7 @@ def _serve(platform: Platform, clients: Clients, facts: Facts, steps: Sequence[S
     effects, machines = _effects(platform, steps), [facts.machines[step.target] for step in steps]
     effects.set_weight(platform, clients, facts, steps, FULL_WEIGHT)
     effects.prepare(platform, clients, facts, machines)
-    return _each(facts, steps, lambda machine: _enter_phase(platform, clients, facts, machine, Phase.SERVING))
+    return _each(facts, steps, lambda machine: enter_phase(platform, clients, facts, machine, Phase.SERVING))
 
 
 def _drain(platform: Platform, clients: Clients, facts: Facts, steps: Sequence[Step]) -> dict[str, StepResult]:
@@ -433,7 +434,7 @@ def _start_draining(platform: Platform, clients: Clients, facts: Facts, steps: S
     effects = _effects(platform, steps)
 
     def enter() -> dict[str, StepResult]:
-        return _each(facts, steps, lambda machine: _enter_phase(platform, clients, facts, machine, Phase.DRAINING))
+        return _each(facts, steps, lambda machine: enter_phase(platform, clients, facts, machine, Phase.DRAINING))
 
     entered = enter() if effects.drained_by_switch(platform) else {}
     if any(done.error for done in entered.values()):

@@ -20,6 +20,7 @@ from thems_jobs.core.machines.expiry import expiry_warnings
 from thems_jobs.core.machines.identity import describe_orphaned_vm, describe_unreachable_vm, format_destroy_command
 from thems_jobs.core.machines.idle import compute_retention_end
 from thems_jobs.core.machines.lifecycle import is_quarantined
+from thems_jobs.core.machines.staging_sites import describe_site, list_sites
 from thems_jobs.core.monitoring.shop import Health
 from thems_jobs.core.outcome import MachineRow, build_machine_rows
 from thems_jobs.core.plan import Plan
@@ -242,6 +243,7 @@ def render_status(
     parts += render_backup(facts) + render_recovery(platform, facts) + render_replica(facts, copy, readiness)
     parts += _update_lines(facts, updates)
     parts += _retained_lines(platform, facts) + _warm_pool_lines(platform, facts)
+    parts += [make_text(f"staging: {describe_site(site, facts, platform.time_zone)}") for site in list_sites(facts)]
     parts += _record_lines(platform, facts)
     parts += [
         make_text(f"VM {vm.vmid} ({vm.name}): {vm.why}. {vm.remedy}", "bold red") if vm.remedy

@@ -20,7 +20,10 @@ log = logging.getLogger(__name__)
 POLL_S = 3.0  # how often a queued run tries to take the lease
 WATCH_S = 0.5  # how soon a scheduled run acts on its latest poll of the queue
 # On a temporary VM, these take minutes and change nothing else. A run that yields does not wait for them.
-ABANDONED_TO_YIELD = (Action.CONVERGE, Action.TEST_RELEASE, Action.VERIFY_BACKUP, Action.LOAD_TEST)
+ABANDONED_TO_YIELD = (
+    Action.CONVERGE, Action.TEST_RELEASE, Action.VERIFY_BACKUP, Action.LOAD_TEST, Action.LOAD_STAGING,
+    Action.DEPLOY_STAGING,
+)  # fmt: skip
 
 
 def should_yield(state: Run, plan: Plan) -> bool:

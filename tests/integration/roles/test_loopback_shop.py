@@ -26,7 +26,7 @@ from thems_jobs import resources
 from thems_jobs.clients.shop_check import check_shop
 from thems_jobs.core.monitoring.shop import judge_health
 from thems_jobs.errors import StepFailed
-from thems_jobs.ops.chores.dump import build_dump_command, save_dump
+from thems_jobs.ops.chores.dump import build_dump_command, save_dump, stream_dump
 from thems_jobs.ops.shop.php_scripts import build_php_script
 
 pytestmark = pytest.mark.timeout(600)
@@ -662,12 +662,15 @@ def test_a_dump_can_be_loaded_and_a_broken_one_leaves_no_file(shop: LoopbackShop
     login = ["--no-defaults", "--user=root", f"--socket={shop.home}/database/socket"]
     program, *options = build_dump_command("mariadb", "shop")
     start = partial(subprocess.Popen, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
-    save_dump("db", partial(start, [program, *login, *options]), file := tmp_path / "shop.sql.gz")
+    save_dump(partial(stream_dump, "db", partial(start, [program, *login, *options])), file := tmp_path / "shop.sql.gz")
     assert file.stat().st_mode & 0o777 == 0o600
     check = b"CHECKSUM TABLE shop.wp_users, loaded.wp_users; DROP DATABASE loaded;"
     script = b"CREATE DATABASE loaded; USE loaded;\n" + gzip.decompress(file.read_bytes()) + check
     _, original, _, loaded = subprocess.check_output(["mariadb", *login, "--skip-column-names"], input=script).split()
     assert original == loaded != b"0"
     with pytest.raises(StepFailed, match="broke off after 2000 bytes"):
-        save_dump("db", partial(start, ["sh", "-c", f"zcat {file} | head -c 2000"]), tmp_path / "cut.sql")
+        save_dump(
+            partial(stream_dump, "db", partial(start, ["sh", "-c", f"zcat {file} | head -c 2000"])),
+            tmp_path / "cut.sql",
+        )
     assert list(tmp_path.iterdir()) == [file]

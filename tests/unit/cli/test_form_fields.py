@@ -27,6 +27,8 @@ FIELDS: dict[tuple[str, str], tuple[str, dict[str, Any]]] = {
     ("galera-recover", "BOOTSTRAP"): ("galera-recover", {"bootstrap": BAD}),
     ("provision", "EXCLUDE_NODE"): ("provision", {"exclude-node": BAD}),
     ("store-replicate", "MAX_DELETE"): ("store-replicate", {"max-delete": BAD}),
+    ("staging", "BRANCH"): ("staging up", {"branch": BAD}),
+    ("staging", "UNTIL"): ("staging up", {"until": BAD}),
     ("tamper", "ACCEPT"): ("tamper", {"accept": [BAD]}),
     ("template-build", "TIERS"): ("template build", {"tiers": [BAD]}),
     ("load-test", "MAX_P95"): ("load-test", {"max-p95": BAD}),

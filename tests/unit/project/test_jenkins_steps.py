@@ -17,7 +17,7 @@ STEPS = sorted(path for path in (CHECKOUT / "vars").glob("*.groovy") if path.ste
 COMMAND = re.compile(
     r"'((?:scale|provision|os-upgrade|os-rollback|galera-health|jobs-sync|backup|restore-test|restore|wordpress-update|"
     r"wordpress-rollback|certificate|daily-report|zabbix-sync|store-replicate|warm-pool|maintenance|purge|"
-    r"load-test|routine|galera-recover|incident|tamper|template|accept-host-keys|diagnose)(?: \w+)?)'"
+    r"load-test|routine|galera-recover|incident|staging|tamper|template|accept-host-keys|diagnose)(?: \w+)?)'"
 )
 KEYS = re.compile(r"(?:\[|, |\n)\s*'?([a-z][\w-]*)'?:")
 

@@ -44,6 +44,7 @@ JOBS = {
     "maintenance": (["STATE"], "", "PERFORMANCE_OPTIMIZED"),
     "routine": ([], "H/10 * * * *", "PERFORMANCE_OPTIMIZED"),
     "incident": (["DRY_RUN"], "", "MAX_SURVIVABILITY"),
+    "staging": (["ACTION", "BRANCH", "UNTIL", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
     "tamper": (["ACCEPT"], "", "PERFORMANCE_OPTIMIZED"),
     "galera-recover": (["BOOTSTRAP", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
     "template-build": (["TIERS", "FORCE", "DRY_RUN"], "", "MAX_SURVIVABILITY"),

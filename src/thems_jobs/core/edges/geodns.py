@@ -1,6 +1,6 @@
 """GeoDNS for the edge caches: name servers, delegated zones, and the records to create at the DNS provider."""
 
-from thems_jobs.core.roles.balancer import list_certificate_domains
+from thems_jobs.core.roles.balancer import list_shop_domains
 from thems_jobs.core.schema.platform import Platform
 
 
@@ -13,7 +13,7 @@ def list_name_servers(platform: Platform) -> dict[str, str]:
 def list_zones(platform: Platform) -> list[str]:
     """Return the zones delegated to the edges: the shop's host names except the apex, which cannot be delegated."""
     dns = platform.edges.dns if platform.edges else None
-    return [name for name in list_certificate_domains(platform) if name != dns.domain] if dns else []
+    return [name for name in list_shop_domains(platform) if name != dns.domain] if dns else []
 
 
 def is_dns_only(platform: Platform, name: str) -> bool:
@@ -33,7 +33,7 @@ def describe_dns_records(platform: Platform, name: str, origin: str) -> str:
         )
     if (host := hosts.get(name)) and host.countries:
         return (
-            f"At your DNS provider, make {' and '.join(list_certificate_domains(platform))} resolve to {host.address} "
+            f"At your DNS provider, make {' and '.join(list_shop_domains(platform))} resolve to {host.address} "
             f"for clients from {', '.join(host.countries)}, and to {origin} for all others."
         )
     return "See docs/how-to/edge-caches.md for the records to create at your DNS provider."

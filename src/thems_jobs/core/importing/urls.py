@@ -4,19 +4,15 @@ import re
 from collections.abc import Collection
 from contextlib import suppress
 
+from thems_jobs.core.importing.serialized import is_serialized, rewrite_serialized
 from thems_jobs.core.importing.sql import STRING, quote, unquote
 
 NEW_CONTENT = "/srv/shop/current/wp-content"
 _TOKENS = re.compile(rb"(?:(?>[^']++|%s))*+" % STRING, re.DOTALL)
 _STRING = re.compile(STRING, re.DOTALL)
 _HEX = re.compile(rb"X'([0-9A-Fa-f]*)'|\b0x([0-9A-Fa-f]+)|%s" % STRING, re.DOTALL)
-_SERIALIZED = re.compile(rb'[aOC]:\d+:["{].*\}\s*|s:\d+:".*";\s*', re.DOTALL)
-_SIZED = re.compile(rb'(s:|C:\d+:"[^"]+":)(\d+):(["{])')  # a string, or an object that serializes itself
 _ENCODINGS = ((":", "/"), (":", "\\/"), (":", "\\\\\\/"), ("%3A", "%2F"), ("%3a", "%2f"))  # of a colon and a slash
 _NAME_GOES_ON = rb"(?![\w-]|\.\w|:\d|%3[Aa]\d)"  # old.example is not in old.example.org or old.example:8080
-# MySQL's latin1 is Windows-1252, with the five unassigned bytes as in ISO 8859-1.
-_LATIN1 = "".join(bytes([byte]).decode("cp1252", "ignore") or chr(byte) for byte in range(256))
-_TO_BYTE = {ord(sign): byte for byte, sign in enumerate(_LATIN1)}
 
 
 class UrlRewriter:
@@ -71,26 +67,9 @@ class UrlRewriter:
         """Return a value with the URLs replaced. Serialized PHP that PHP could not read stays as it is."""
         if not any(needle in value for needle in self._needles):
             return value
-        if not _SERIALIZED.fullmatch(value):
+        if not is_serialized(value):
             return self._pattern.sub(lambda found: self._pairs[found[0]], value)
-        with suppress(ValueError):
-            return self._rewrite_serialized(value)
-        with suppress(ValueError):  # with a latin1 connection, PHP has counted latin1 bytes
-            rewritten = self._rewrite_serialized(value.decode().translate(_TO_BYTE).encode("latin1"))
-            return rewritten.decode("latin1").translate(_LATIN1).encode()
-        return value
-
-    def _rewrite_serialized(self, value: bytes) -> bytes:
-        """Rewrite each string and correct its length. Raise ValueError if a length is wrong."""
-        parts, at = list[bytes](), 0
-        while found := _SIZED.search(value, at):
-            end, closing = found.end() + int(found[2]), b'";' if found[3] == b'"' else b"}"
-            if not value.startswith(closing, end):
-                raise ValueError("wrong length")
-            inner = self.rewrite_value(value[found.end() : end])
-            parts += [value[at : found.start()], b"%s%d:%s%s" % (found[1], len(inner), found[3], inner)]
-            at = end
-        return b"".join([*parts, value[at:]])
+        return rewrite_serialized(value, lambda: lambda _, text: self.rewrite_value(text)) or value
 
 
 def _encode(url: str, colon: str, slash: str) -> str:

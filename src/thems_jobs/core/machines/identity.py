@@ -14,6 +14,7 @@ from thems_jobs.core.schema.platform import Platform, Tier, get_vmid_range, list
 HEADING = "Made by thems-jobs; changed through Jenkins only."
 TEMPLATE_TAG = "thems-template"  # on every template that thems-jobs builds
 NO_STAMP = "it has no thems-jobs stamp"
+_OPTIONAL_FIELDS = ("data", "temporary", "site", "branch", "commit", "until")  # earlier versions cannot read them
 
 
 def format_machine_name(platform: Platform, tier: str, number: int) -> str:
@@ -123,8 +124,8 @@ def choose_vmids(tier: Tier, taken: Iterable[int], count: int) -> list[int]:
 
 
 def write_stamp(stamp: Stamp, description: str = "") -> str:
-    """Return a VM's `description` with this stamp; notes are kept. `data` and `temporary` are omitted unless set."""
-    data = {key: value for key, value in asdict(stamp).items() if value or key not in ("data", "temporary")}
+    """Return a VM's `description` with this stamp; notes are kept. Later fields are omitted unless set."""
+    data = {key: value for key, value in asdict(stamp).items() if value or key not in _OPTIONAL_FIELDS}
     return notes.write_block(description, HEADING, _is_stamp, json.dumps(data, sort_keys=True))
 
 
@@ -144,7 +145,7 @@ def read_stamp(description: str) -> Stamp | None:
         stamp = Stamp(**{**data, "phase": Phase(data["phase"]), "since": float(data.get("since", 0.0))})
     except (ValueError, TypeError, KeyError, OverflowError):
         return None
-    kinds = {"vmid": int, "phase": Phase, "since": float, "temporary": bool}
+    kinds = {"vmid": int, "phase": Phase, "since": float, "temporary": bool, "until": float}
     valid = all(type(getattr(stamp, f.name)) is kinds.get(f.name, str) for f in fields(stamp))
     return stamp if valid else None
 

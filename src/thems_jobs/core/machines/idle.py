@@ -1,5 +1,5 @@
-"""Idle VMs: those retained for rollback after an OS upgrade, standby VMs (planners/warm_pool.py), and VMs that are out
-of service and only ship their remaining logs, for a day at most.
+"""Idle VMs: those retained for rollback after an OS upgrade, standby VMs (planners/warm_pool.py), those of staging
+sites, and VMs that are out of service and only ship their remaining logs, for a day at most.
 
 The first two kinds are stopped. Idle VMs provide no capacity, but occupy names, IP addresses, VMIDs and disk space.
 They are destroyed when a new VM needs any of these.
@@ -8,7 +8,7 @@ They are destroyed when a new VM needs any of these.
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
-from thems_jobs.core.facts import LOGS_STUCK, Facts, Machine, Phase, parse_build_time
+from thems_jobs.core.facts import LOGS_STUCK, SWITCHED_OFF, Facts, Machine, Phase, parse_build_time
 from thems_jobs.core.machines.capacity import get_clone_disk
 from thems_jobs.core.machines.gates import list_new_disks
 from thems_jobs.core.machines.identity import choose_vmids, find_free_names
@@ -64,6 +64,7 @@ def _list_removable(facts: Facts, tier: str) -> list[Machine]:
     """Return the tier's idle VMs that can be destroyed, in order of removal. A rollback needs the newest build."""
     return [
         *_sort_removable(sorted(facts.list_retained(tier), key=lambda machine: parse_build_time(machine.build))),
+        *_sort_removable(facts.list_staging(tier)),
         *_sort_removable(facts.list_standby(tier)),
         *_sort_removable(facts.list_shipping_logs(tier)),
     ]
@@ -74,13 +75,14 @@ def _sort_removable(machines: Iterable[Machine]) -> list[Machine]:
 
     A stopped VM that was started manually is left alone.
     """
-    can_go = [m for m in machines if (m.phase is Phase.SENDING or not m.running) and can_retry(m)]
+    can_go = [m for m in machines if (m.phase not in SWITCHED_OFF or not m.running) and can_retry(m)]
     return sorted(can_go, key=lambda machine: (not is_being_destroyed(machine), machine.was_locked))
 
 
 def list_running_idle_vms(platform: Platform, facts: Facts) -> list[Machine]:
-    """Return the idle VMs that only ship logs. They are destroyed if new VMs need their CPU or memory."""
-    return [machine for tier in platform.tiers for machine in _sort_removable(facts.list_shipping_logs(tier))]
+    """Return the idle VMs that run. They are destroyed if new VMs need their CPU or memory."""
+    running = (facts.list_staging(tier) + facts.list_shipping_logs(tier) for tier in platform.tiers)
+    return [machine for machines in running for machine in _sort_removable(machines)]
 
 
 def plan_idle_removal(

@@ -20,7 +20,7 @@ from thems_jobs.core.facts import (
 from thems_jobs.core.machines.identity import choose_vmids, find_tier, get_address
 from thems_jobs.core.machines.idle import exclude_idle_vms
 from thems_jobs.core.machines.lifecycle import DRAIN_QUIET_S, cannot_start
-from thems_jobs.core.plan import TEMPORARY, Action, Plan, Step, find_ready_steps
+from thems_jobs.core.plan import Action, Plan, Step, find_ready_steps, read_clone_note
 from thems_jobs.core.planners.external_buckets import predict_bucket
 from thems_jobs.core.record import Intent
 from thems_jobs.core.roles.registry import RULES
@@ -44,6 +44,8 @@ _LEARNED: Mapping[Action, Mapping[str, object]] = {
     Action.ACTIVATE_RELEASE: {"warm": False},
     Action.CHECK: {"warm": True, "health": "ok"},
     Action.SMOKE_TEST: {"smoke_tested": True},
+    Action.LOAD_STAGING: {"prepared": True},
+    Action.DEPLOY_STAGING: {"smoke_tested": True},
     Action.FAIL_BACK: {"failed_back": True},
     Action.DOWNLOAD_PACKAGES: {"prepared": True},
     Action.REVERT_PACKAGES: {"packages": "", "warm": False},
@@ -108,7 +110,7 @@ def _machine_after(facts: Facts, machine: Machine, step: Step) -> Machine:
         return machine.updated(**_LEARNED[step.action])
     match step.action:
         case Action.CLONE:
-            marked = replace(_stamp(machine, facts), temporary=True) if step.note == TEMPORARY else machine.stamp
+            marked = replace(_stamp(machine, facts), **own) if (own := read_clone_note(step.note)) else machine.stamp
             return replace(machine, clone="cloning", node=step.node, stamp=marked)
         case Action.AWAIT_CLONE:
             stamp = machine.stamp or _stamp(machine, facts)

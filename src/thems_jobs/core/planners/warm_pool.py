@@ -22,7 +22,7 @@ from thems_jobs.core.planners.fleet import (
     plan_tiers,
     select_room_making,
 )
-from thems_jobs.core.planners.temporary_vms import build_gated_plan, plan_without_leftovers
+from thems_jobs.core.planners.temporary_vms import build_gated_plan, plan_beside_sites, plan_without_leftovers
 from thems_jobs.core.roles import registry
 from thems_jobs.core.rules import TierUsage, TierUsages
 from thems_jobs.core.runs import approval
@@ -72,7 +72,7 @@ def plan_with_warm_pool(
     platform: Platform, facts: Facts, wanted: Mapping[str, int], replaced: frozenset[str] = frozenset()
 ) -> Plan:
     """Return the plan of `plan_tiers`, with missing VMs taken from the warm pool before any are cloned."""
-    return plan_without_leftovers(platform, facts, lambda rest: _plan_waking(platform, rest, wanted, replaced))
+    return plan_beside_sites(platform, facts, lambda rest: _plan_waking(platform, rest, wanted, replaced))
 
 
 def _plan_waking(platform: Platform, facts: Facts, wanted: Mapping[str, int], replaced: frozenset[str]) -> Plan:

@@ -181,6 +181,12 @@ def list_page_cache_warnings(facts: Facts) -> list[str]:
 
 def list_certificate_domains(platform: Platform) -> tuple[str, ...]:
     """Return all host names that the public TLS certificate must cover."""
+    staging = platform.shop.staging_urls if platform.shop else ()
+    return (*list_shop_domains(platform), *(HOST.sub("", url) for url in staging))
+
+
+def list_shop_domains(platform: Platform) -> tuple[str, ...]:
+    """Return the host names of the shop and its media, which edges serve too."""
     shop, https = platform.shop, platform.balancing.https
     addresses = [shop.url, shop.uploads.url if shop.uploads else ""] if shop else []
     names = [HOST.sub("", address) for address in addresses] + [*(https.extra_domains if https else ())]

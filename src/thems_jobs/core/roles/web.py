@@ -2,14 +2,14 @@
 
 import math
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from thems_jobs.core.facts import BackendList, BackendServer, Facts, Machine, Phase, Unknown
-from thems_jobs.core.machines.identity import find_tier, get_address, group_by_tier
+from thems_jobs.core.machines.identity import find_tier, format_machine_name, get_address, group_by_tier
 from thems_jobs.core.plan import Action, PlanFragment, Refusal, Step
 from thems_jobs.core.roles import balancer
-from thems_jobs.core.roles.balancer import BalancerFacts
+from thems_jobs.core.roles.balancer import HOST, BalancerFacts, list_shop_domains
 from thems_jobs.core.roles.database.reads import is_splitting
 from thems_jobs.core.rules import (
     FULL_WEIGHT,
@@ -21,13 +21,14 @@ from thems_jobs.core.rules import (
     TierUsage,
     compute_backend_usage,
 )
-from thems_jobs.core.schema.platform import ConfigError, Platform, Tier
-from thems_jobs.core.schema.shop import Uploads
+from thems_jobs.core.schema.platform import ConfigError, Platform, Tier, list_addresses
+from thems_jobs.core.schema.shop import ShopConfig, Uploads
 from thems_jobs.core.schema.store import Store
 from thems_jobs.core.shop import deploy
 from thems_jobs.core.shop.manifest import URL, URL_FORM
 
 STAGING_PORT = 8098  # where a web server serves the release under test
+MAX_STAGING_SITES = 3  # each takes one of the web tier's last IP addresses
 # For this long after a web server or load balancer starts serving, HAProxy's health checks may not have finished.
 HEALTH_CHECK_GRACE_S = 15.0
 # Measured with WooCommerce 11: Debian, Apache and two OPcaches, plus the tasks that run every minute.
@@ -304,7 +305,28 @@ def validate(platform: Platform) -> list[ConfigError]:
         found.append(
             ConfigError("shop.release_bucket", repr(shop.release_bucket), "one of store.buckets that is not public")
         )
+    found += _validate_staging(platform, shop)
     return found + (_validate_uploads(platform.store, shop.uploads) if shop.uploads else [])
+
+
+def assign_web_servers(platform: Platform) -> dict[str, str]:
+    """Return the web server for each of `shop.staging_urls`: the tier's last, so its route is static."""
+    tier, urls = platform.balancing.web_tier, platform.shop.staging_urls if platform.shop else ()
+    last = len(list_addresses(platform.tiers[tier].network))
+    return {url: format_machine_name(platform, tier, last - number) for number, url in enumerate(urls)}
+
+
+def _validate_staging(platform: Platform, shop: ShopConfig) -> Iterator[ConfigError]:
+    """Yield the errors in `shop.staging_urls`. Browsers would send the shop's cookies to another port of its host."""
+    hosts, scheme = {*list_shop_domains(platform)}, shop.url.partition(":")[0]
+    for url in shop.staging_urls:
+        if not ADDRESS.fullmatch(url) or not url.startswith(f"{scheme}:"):
+            yield ConfigError("shop.staging_urls", repr(url), f"{scheme}://HOST, with a port if it needs one, no path")
+        elif HOST.sub("", url) in hosts:
+            yield ConfigError("shop.staging_urls", repr(url), "a host name that nothing else uses")
+        hosts.add(HOST.sub("", url))
+    if len(shop.staging_urls) > MAX_STAGING_SITES:
+        yield ConfigError("shop.staging_urls", f"{len(shop.staging_urls)} URLs", f"at most {MAX_STAGING_SITES}")
 
 
 def _validate_uploads(store: Store | None, uploads: Uploads) -> list[ConfigError]:
@@ -340,11 +362,13 @@ def _validate_uploads_key(store: Store, uploads: Uploads) -> list[ConfigError]:
     return found
 
 
-def list_openings(_platform: Platform, tier: Tier) -> list[Opening]:
+def list_openings(platform: Platform, tier: Tier) -> list[Opening]:
     """Return the ports of a web server."""
+    sites = [Opening((STAGING_PORT,), ("balancer",), "a staging site")]
     return [
         Opening((tier.health.port,), ("balancer", Source.CONTROL), "Apache, health check"),
         Opening((STAGING_PORT,), (Source.CONTROL,), "the release under test, on a staging VM"),
+        *(sites if platform.shop and platform.shop.staging_urls else []),
     ]
 
 

@@ -78,10 +78,10 @@ def _describe_edits(approved: Approval, plan: Plan) -> list[str]:
 
 
 def is_fulfilled(approved: Approval, facts: Facts) -> bool:
-    """Return whether the approved changes are complete: each VM serves, is in the warm pool, or was removed."""
+    """Return whether the approved changes are complete: each VM serves, is on standby or staging, or is gone."""
     up = [facts.machines[name] for name in approved.changes.get("up", ()) if name in facts.machines]
     there = facts.find_active_names()
-    done = (Phase.SERVING, Phase.READY)
+    done = (Phase.SERVING, Phase.READY, Phase.STAGING)
     return all(machine.phase in done for machine in up) and there.isdisjoint(approved.changes.get("down", ()))
 
 

@@ -96,4 +96,7 @@ class ShopConfig:
     """`HOST:PORT` of the SMTP relay. If omitted, the shop sends no email."""
     smtp_login: SmtpLogin | None = None
     """SMTP authentication. If omitted, the relay must accept email from the web servers' IP addresses."""
+    staging_urls: tuple[str, ...] = ()
+    """One URL for each staging site that may exist at a time, such as `https://staging.example.com`. They must lead to
+    the load balancers, and the public certificate includes them."""
     __pydantic_config__ = STRICT

@@ -5,6 +5,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
+from thems_jobs.core.schema import anonymize
+from thems_jobs.core.schema.anonymize import Rules
 from thems_jobs.core.schema.local_file import STRICT
 from thems_jobs.core.schema.platform import ConfigError
 from thems_jobs.core.shop import directories, extras
@@ -93,6 +95,8 @@ class Manifest:
     maintenance_window: str = ""
     """Daily period, such as `02:00-05:00`, in which scheduled updates may run database migrations that block orders
     for more than five seconds. If omitted, such updates wait for a manual run."""
+    anonymize: Rules = field(default_factory=Rules)
+    """Rules for the plugins' tables, meta keys and options, in addition to the built-in ones."""
     __pydantic_config__ = STRICT
 
     @property
@@ -157,6 +161,7 @@ def _validate_extras(site: Manifest) -> Iterator[ConfigError]:
         yield ConfigError("translations", repr(site.translations), "a relative path without ..")
     if site.mu_plugins and not any(name.endswith(".php") for name in site.mu_plugins):
         yield ConfigError("mu_plugins", "no name that ends in .php", "one: WordPress loads no directory by itself")
+    yield from anonymize.validate(site.anonymize)
     yield from directories.validate_writable(site.writable_directories)
     yield from directories.validate_public(site.public_upload_directories)
     yield from extras.validate_constants(site.constants)

@@ -4,7 +4,7 @@ import gzip
 import os
 import subprocess
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import nullcontext
 from pathlib import Path
 
@@ -21,6 +21,7 @@ OPTIONS = (
 )  # fmt: skip
 PROGRAMS = {"mariadb": ("mariadb-dump",), "percona": ("mysqldump", "--set-gtid-purged=OFF")}
 
+Write = Callable[[bytes], object]
 Start = Callable[[], "subprocess.Popen[bytes]"]
 
 
@@ -29,7 +30,7 @@ def build_dump_command(flavour: str, database: str) -> list[str]:
     return [*PROGRAMS[flavour], *OPTIONS, database]
 
 
-def stream_dump(name: str, start: Start, write: Callable[[bytes], object]) -> int:
+def stream_dump(name: str, start: Start, write: Write) -> int:
     """Pass the dump from the member `name` to `write`. Return its size in bytes. Raise StepFailed if it is cut."""
     size, tail = 0, b""
     with start() as process:
@@ -47,16 +48,25 @@ def stream_dump(name: str, start: Start, write: Callable[[bytes], object]) -> in
     return size
 
 
-def save_dump(name: str, start: Start, file: Path) -> int:
-    """Write the dump to a new file with mode 0600, compressed if it ends in .gz. Return the dump's size in bytes.
+def write_pieces(pieces: Iterable[bytes], write: Write) -> int:
+    """Pass the pieces of a dump to `write`. Return its size in bytes."""
+    size = 0
+    for piece in pieces:
+        write(piece)
+        size += len(piece)
+    return size
 
-    The file exists only once it is whole. Raise like `stream_dump`, or UsageError if it cannot be written.
+
+def save_dump(stream: Callable[[Write], int], file: Path) -> int:
+    """Let `stream` write the dump to a new file with mode 0600, compressed if it ends in .gz. Return its size.
+
+    The file exists only once it is whole. Raise like `stream`, or UsageError if it cannot be written.
     """
     try:
         with tempfile.NamedTemporaryFile(dir=file.parent, prefix=f".{file.name}.", suffix=".partial") as partial:
             is_packed = file.suffix == ".gz"
             with gzip.GzipFile("", "wb", 3, partial) if is_packed else nullcontext(partial) as target:
-                size = stream_dump(name, start, target.write)
+                size = stream(target.write)
             partial.flush()
             os.fsync(partial.fileno())
             os.link(partial.name, file)  # unlike a rename, it replaces no file

@@ -55,7 +55,11 @@ def list_web_servers(platform: Platform, clients: Clients) -> list[Machine]:
 
 def choose_member(platform: Platform, clients: Clients, writes: bool) -> Machine:
     """Return the writer if `writes`, or else a synced member, preferably another one. Raise Unreachable."""
-    facts = observe_machines(platform, clients, "database")
+    return select_member(platform, observe_machines(platform, clients, "database"), writes)
+
+
+def select_member(platform: Platform, facts: Facts, writes: bool) -> Machine:
+    """Like `choose_member`, with facts that are known."""
     writers = find_writers(facts)
     synced = [
         machine for machine in list_database_machines(platform, facts)

@@ -16,12 +16,13 @@ from thems_jobs.config.yaml_loader import read_text
 from thems_jobs.core.certificate import Certificate, certificates_due
 from thems_jobs.core.facts import BackendList, Facts, Machine, Phase
 from thems_jobs.core.job import RefreshScope
-from thems_jobs.core.machines.identity import find_tier
+from thems_jobs.core.machines.identity import find_tier, get_address
 from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.roles.balancer import BalancerFacts, get_rate_limits, list_certificate_domains
 from thems_jobs.core.roles.monitor import list_watchdog_endpoints
 from thems_jobs.core.roles.store import MINIO_TLS_NAME, get_s3_host, get_s3_proxy_port, is_minio, list_endpoints
 from thems_jobs.core.roles.store.minio import list_old_cas
+from thems_jobs.core.roles.web import STAGING_PORT, assign_web_servers
 from thems_jobs.core.rules import FULL_WEIGHT
 from thems_jobs.core.schema.edges import Edges
 from thems_jobs.core.schema.platform import Platform, Tier, list_addresses, summarize_networks
@@ -59,6 +60,7 @@ def build_variables(platform: Platform, name: str) -> dict[str, Any]:
         **_media_cache(platform, tier),
         **_uploads(platform),
         **_watchdog(platform),
+        **_staging_sites(platform),
         **vrrp.build_variables(tier, balancing.vip, balancing.router_id),
     }
 
@@ -95,13 +97,27 @@ def _page_cache(platform: Platform, tier: Tier) -> dict[str, Any]:
     }
 
 
+def _staging_sites(platform: Platform) -> dict[str, Any]:
+    """Return each staging site's web server by host name, and the URL from which they show the shop's media."""
+    if platform.shop is None or not (servers := assign_web_servers(platform)):
+        return {}
+    return {
+        "balancer_staging_sites": {
+            urlsplit(url).hostname: f"{get_address(platform, name)}:{STAGING_PORT}" for url, name in servers.items()
+        },
+        "balancer_staging_media_url": (platform.shop.uploads and platform.shop.uploads.url) or platform.shop.url,
+    }
+
+
 def list_secrets(platform: Platform, _tier: str) -> dict[str, Any]:
-    """Return the control node's paths of the public certificate and the watchdog's SMTP password."""
+    """Return the control node's paths of the public certificate, the watchdog's SMTP password and the shop key."""
     https, found = platform.balancing.https, dict[str, Any]()
     if https and https.certificate_file:
         found["balancer_secrets"] = {"certificate_file": https.certificate_file}
     if platform.zabbix and platform.zabbix.watchdog_email and platform.shop and platform.shop.smtp_login:
         found["watchdog_secrets"] = {"password_file": platform.shop.smtp_login.password_file}
+    if platform.shop and platform.shop.staging_urls:  # a VM gets only a digest of the password that is derived from it
+        found["balancer_staging_secrets"] = {"key_file": platform.shop.key_file}
     return found
 
 

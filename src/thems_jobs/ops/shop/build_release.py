@@ -61,11 +61,12 @@ class ReleaseBuilder:
     unreachable: dict[str, Unreachable] = field(default_factory=dict)  # by key: components whose source is unreachable
     force: bool = False  # reuse only unavailable components from the deployed release
     unavailable: set[str] = field(default_factory=set)  # keys of the unavailable components
+    last_build_file: str = LAST_BUILD_FILE  # staging sites have their own
 
     @cached_property
     def last_build(self) -> Lock:
         """The lock of the last release built here, which may still await a maintenance window or an approval."""
-        return read_lock(self.archives.folder / LAST_BUILD_FILE)
+        return read_lock(self.archives.folder / self.last_build_file)
 
     @cached_property
     def additions(self) -> Additions:
@@ -113,7 +114,7 @@ class ReleaseBuilder:
         parts |= self._translations(parts)
         self.on_progress("Building the release")
         new = replace(new, parts=parts, release=self.build_release(parts))
-        write_lock(self.archives.folder / LAST_BUILD_FILE, new)
+        write_lock(self.archives.folder / self.last_build_file, new)
         return new
 
     def _parts(self) -> dict[str, Locked]:

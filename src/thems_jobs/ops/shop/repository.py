@@ -1,15 +1,20 @@
 """Access to the site manifest and its lock file, in a local directory or a git repository."""
 
 import fcntl
+import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from thems_jobs.clients.git import Repository
-from thems_jobs.config.site_file import get_lock_path, write_lock
+from thems_jobs.clients.git import Repository, query_checkout
+from thems_jobs.config.site_file import get_lock_path, read_manifest, write_lock
 from thems_jobs.core.schema.shop import ShopConfig
 from thems_jobs.core.shop.lockfile import Lock, write
+from thems_jobs.core.shop.manifest import Manifest
+from thems_jobs.errors import UsageError
+
+NO_BRANCH = "Push the branch, or name none. In Jenkins, a branch needs shop.repository. Nothing was changed."
 
 
 @dataclass(frozen=True)
@@ -22,6 +27,28 @@ class SiteFiles:
         """Fetch the repository, if any, and return the manifest's path. Raise Unreachable if git fails."""
         repository = self._repository()
         return (repository.fetch() if repository else Path()) / self.shop.manifest
+
+    def load_manifest(self) -> Manifest:
+        """Fetch and read the manifest. Raise Unreachable or UsageError."""
+        with self.lock_folder():
+            return read_manifest(self.fetch_manifest())
+
+    def fetch_branch(self, branch: str) -> tuple[Path, Path]:
+        """Check a branch out; return the working tree and its manifest. Raise UsageError if there is no such branch.
+
+        Without `shop.repository`, it comes from the origin of the manifest's checkout, or else from that checkout.
+        """
+        place, manifest = self.shop.repository, Path(self.shop.manifest)
+        top = "" if place else query_checkout(manifest.parent, "rev-parse", "--show-toplevel")
+        url = place.url if place else top and (query_checkout(Path(top), "remote", "get-url", "origin") or top)
+        if not url:
+            raise UsageError("usage", "", [f"BRANCH: found {branch!r}, but {manifest} is not in git."], NO_BRANCH)
+        repository = Repository(url, Path(self.shop.cache_folder) / "staging", place.key_file if place else "")
+        if branch not in (known := repository.list_branches()):
+            expected = f"a branch of {re.sub('//[^/]*@', '//', url)}: {', '.join(sorted(known)[:20]) or 'it has none'}"
+            raise UsageError("usage", "", [f"BRANCH: found {branch!r}, expected {expected}."], NO_BRANCH)
+        tree = repository.fetch(f"refs/heads/{branch}")
+        return tree, tree / (manifest if place else manifest.resolve().relative_to(top))
 
     def get_cached_manifest(self) -> Path:
         """Return the path of the last fetched manifest, without contacting git."""

@@ -1,6 +1,7 @@
 """The staging test: a release runs on a temporary web server, with a temporary database from the latest backup."""
 
 import re
+import secrets
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
@@ -8,6 +9,8 @@ from typing import Any
 
 from thems_jobs.clients import browser
 from thems_jobs.clients.browser import BrowserSession, PageCapture
+from thems_jobs.clients.mysql.shell import STAGING, SqlShell
+from thems_jobs.core.anonymize.queries import DOMAIN
 from thems_jobs.core.facts import Facts, Machine
 from thems_jobs.core.job import StepResult
 from thems_jobs.core.outcome import ScreenshotPair
@@ -24,8 +27,10 @@ from thems_jobs.ops.clients import Clients, require_database_clients
 from thems_jobs.ops.edges import load_cache_lists
 from thems_jobs.ops.perform import guard_by_lease
 from thems_jobs.ops.roles.web import deploy_release
+from thems_jobs.ops.shop.anonymize import Anonymizer
 from thems_jobs.ops.shop.known_plugins import read_known_plugins
 
+ADMINISTRATOR = "staging"  # of a copy that has none, and of a staging site
 MAX_DIFF_RATIO = 0.1  # of a page's pixels; WooCommerce updates without design changes altered up to 6 %
 CHECKOUT = "an order"  # label of the test order among the captured pages
 PAYMENT, PAYU = "a payment through PayU", "thems-payu"  # tested if the site manifest lists the plugin
@@ -45,13 +50,13 @@ Pages = Mapping[str, PageCapture]
 
 @dataclass
 class StagingCopy:
-    """A copy of the shop on temporary VMs. `about` holds the settings for a first installation."""
+    """A copy of the shop on temporary VMs. It gets no live key, token or session, and masked customers."""
 
     platform: Platform
     clients: Clients
     facts: Facts
     web: Machine
-    about: Mapping[str, Any]
+    site: Manifest
     database: Mapping[str, str] = field(default_factory=dict)
     can_inspect: bool = False  # templates of earlier versions cannot
 
@@ -65,12 +70,16 @@ class StagingCopy:
         user = settings.application
         with databases.backups.open_backup(backup) as content:
             database = databases.machines.start_staging_database(temporary.name, temporary.address, user.user, content)
+        shell = SqlShell(self.clients.ssh, temporary.name, temporary.address, user.database, STAGING)
+        Anonymizer(shell, self.site).scrub()
         self.database = {**database, "name": user.database, "user": user.user}
 
-    def serve(self, release: str) -> Mapping[str, Any]:
-        """Serve a release with the staging database. Raise StepFailed if it does not work."""
+    def serve(self, release: str, **more: Any) -> Mapping[str, Any]:
+        """Serve a release with the staging database. `more` is for thems-release. Raise StepFailed on failure."""
         deploy_release(self.clients, self.facts, self.web, release, is_staging=True)
-        site = {**self.about, "database": self.database}
+        person = {"name": ADMINISTRATOR, "email": f"{ADMINISTRATOR}@{DOMAIN}", "password": secrets.token_hex()}
+        site = {"title": self.site.title, "language": self.site.language, "administrator": person}
+        site |= {"database": self.database, **more}
         result = self.clients.releases.serve_staging(self.web.name, self.web.address, release, site)
         self.can_inspect = bool(result.get("can_inspect"))
         return result
@@ -80,7 +89,6 @@ class StagingCopy:
 class StagingEnvironment(StagingCopy):
     """The staging copy on which releases are tested."""
 
-    site: Manifest
     before: Pages = field(default_factory=dict)  # captured with the current release
     bypass_cookies: tuple[str, ...] = ()  # that the last visitor had before the test order
 

@@ -68,7 +68,7 @@ def perform(arguments: argparse.Namespace) -> object:
             "backup": lambda: backup(settings, arguments.stopped, arguments.attended),
             "restore": lambda: restore(settings, arguments.keep_uuid),
             "prove": lambda: verify_backup(settings),
-            "lend": lambda: start_staging(settings, arguments.user),
+            "lend": lambda: start_staging(settings, arguments.user, arguments.empty),
             "load": lambda: load(settings),
             "replay": lambda: replay(settings, arguments.empty, arguments.query),
             "export": lambda: export(settings, arguments.database, arguments.tables),
@@ -133,6 +133,7 @@ def parse_arguments() -> argparse.Namespace:
     commands.add_parser("prove", help="verify the backup on stdin in a temporary database")
     staging = commands.add_parser("lend", help="start a staging database from the backup on stdin")
     staging.add_argument("--user", required=True, type=parse_name, help="the account that gets a new password")
+    staging.add_argument("--empty", type=parse_name, metavar="NAME", help="start with only this empty database")
     wiping = commands.add_parser("empty", help="wipe the data directory before a restore")
     wiping.add_argument("--uuid", type=parse_uuid, required=True, help="the expected cluster UUID")
     wiping.add_argument("--seqno", type=int, required=True)

@@ -3,6 +3,7 @@
 import os
 import re
 import secrets
+import shutil
 import subprocess
 import tempfile
 import time
@@ -69,29 +70,44 @@ def list_login_options() -> list[str]:
     return ["--no-defaults", f"--socket={SCRATCH}/socket", f"--user={REPLAY_ACCOUNT}"]
 
 
-def start_staging(settings: Settings, user: str) -> StagingDatabase:
+def start_staging(settings: Settings, user: str, empty: str = "") -> StagingDatabase:
     """Start a standalone staging database from the backup on stdin. Runs on a temporary VM.
 
-    `user` gets a new password there.
+    `user` gets a new password there. With `empty`, the server has only an empty database of that name, and no `user`.
     """
     expect_stopped(settings)
     run("systemctl", "stop", STAGING_UNIT, ok=ANY_CODE)
     remove_scratch()
     SCRATCH.mkdir(mode=0o700)
-    unpack(SCRATCH)
     password, first = secrets.token_hex(24), SCRATCH / "first.sql"
-    first.write_text(f"ALTER USER '{user}'@'%' IDENTIFIED BY '{password}';\n")
+    if empty:
+        initialize_server(settings)
+        first.write_text(f"CREATE DATABASE {quote_name(empty)} CHARACTER SET utf8mb4;\n")
+    else:
+        unpack(SCRATCH)
+        first.write_text(f"ALTER USER '{user}'@'%' IDENTIFIED BY '{password}';\n")
     defaults = prepare_standalone(settings, SCRATCH)
     run("chown", "--recursive", "mysql:mysql", str(SCRATCH))
     options = [f"--datadir={SCRATCH}", f"--socket={SCRATCH}/socket", f"--tmpdir={SCRATCH}", "--user=mysql",
                f"--port={settings['port']}", "--wsrep-provider=none", f"--init-file={first}"]  # fmt: skip
     # A load test needs a member's memory, and connections for all PHP workers.
     options += [f"--innodb-buffer-pool-size={settings['buffer_pool_mib']}M", "--max-connections=1000"]
+    options += ["--max-allowed-packet=1G", *(["--innodb-flush-log-at-trx-commit=0"] if empty else [])]
     command = [settings["program"], *defaults, *options]
     run("systemd-run", f"--unit={STAGING_UNIT}", "--collect", *command)
     client = [settings["client"], "--no-defaults", f"--socket={SCRATCH}/socket"]
     await_server(client, lambda: get_unit_state(STAGING_UNIT) == "active")
     return StagingDatabase(f"{settings['address']}:{settings['port']}", password)
+
+
+def initialize_server(settings: Settings) -> None:
+    """Create a server's system tables in the scratch directory. Only the system's root can log in, by its socket."""
+    shutil.chown(SCRATCH, OWNER, OWNER)
+    if settings["flavour"] == "mariadb":
+        command = ["mariadb-install-db", "--no-defaults", "--skip-test-db", "--skip-name-resolve"]
+    else:
+        command = [settings["program"], "--no-defaults", "--initialize-insecure"]
+    run(*command, f"--datadir={SCRATCH}", f"--user={OWNER}", timeout_s=RECOVER_S)
 
 
 def prepare_standalone(settings: Settings, folder: Path) -> list[str]:

@@ -17,6 +17,9 @@ SETTINGS = Path(os.environ.get("THEMS_SITE", "/etc/thems-site/settings.json"))
 RELEASES = SHOP / "releases"
 SECRETS = SETTINGS.with_name("constants")  # RELEASE.json has that release's secret constants
 CURRENT, NEXT, BEFORE = SHOP / "current", SHOP / "next", SHOP / "before"
+STAGING = SHOP / "trial"
+STAGING_SETTINGS = Path("/run/thems-trial/settings.json")  # does not survive a reboot
+STAGING_SITE = Path("/run/thems-staging-site")  # exists if people may open STAGING; Apache tests it
 LIVE_PHP, STANDBY_PHP = SHOP / "current.sock", SHOP / "next.sock"  # links to shop-1.sock and shop-2.sock
 PHP = ("php", "-dextension=installed_only")  # for running plugin code: blocks execution of uploaded files
 SANDBOX = "thems-sandbox"  # takes an account and a command

@@ -7,14 +7,16 @@ import shutil
 import sys
 from argparse import Namespace
 from contextlib import closing, suppress
-from pathlib import Path
 from urllib.parse import quote, urlsplit
 
+from thems_vm.common.files import read_json
 from thems_vm.web.release.layout import (
     MOUNTS,
     PAGE_TIMEOUT_S,
     SETTINGS,
-    SHOP,
+    STAGING,
+    STAGING_SETTINGS,
+    STAGING_SITE,
     STAGING_USER,
     Json,
     get_folder,
@@ -24,8 +26,7 @@ from thems_vm.web.release.layout import (
 from thems_vm.web.release.wordpress import run_smoke_test, run_wordpress
 from thems_vm.web.results import StagingReport
 
-STAGING, STAGING_AT = SHOP / "trial", "127.0.0.1:8098"
-STAGING_SETTINGS = Path("/run/thems-trial/settings.json")  # does not survive a reboot
+STAGING_AT = "127.0.0.1:8098"
 STAGING_WRITES = STAGING_SETTINGS.with_name("writes")  # staging-writes.php appends to it
 # Some plugins set no cookies for robots. The ending is that of the page cache; see thems-page-cache.php.
 VISITOR = "Mozilla/5.0 (X11; Linux x86_64) thems-jobs, for all"
@@ -43,9 +44,15 @@ table inet thems_trial {{
         # The shop's own URL on loopback leads through Apache to the live shop, so block it.
         meta skuid "{user}" oifname "lo" ip daddr != {address} tcp dport != 8098 reject
         meta skuid "{user}" oifname "lo" meta nfproto ipv6 tcp dport != 8098 reject
+        # A local resolver would pass DNS queries on.
+        meta skuid "{user}" meta l4proto != tcp reject
     }}
 }}
 """
+# systemd-resolved also takes queries through its socket and D-Bus, and so does nscd. See tmpfiles.d(5).
+HIDDEN_SOCKETS = "".join(
+    f"a+ /run/{folder} - - - - user:{STAGING_USER}:---\n" for folder in ("systemd/resolve", "dbus", "nscd")
+)
 
 
 def stage(arguments: Namespace) -> Json:
@@ -54,7 +61,7 @@ def stage(arguments: Namespace) -> Json:
     run_patiently(*MOUNTS, "stage", folder.name)
     folder = folder.with_name(f"{folder.name}_staging")
     other = {"database": data["database"], "key": secrets.token_hex(32), "mail_relay": "", "trial": True}
-    site = json.loads(SETTINGS.read_text()) | other
+    site = json.loads(SETTINGS.read_text()) | other | build_site_settings(data.get("site"))
     for own in ("uploads", "mail_login"):
         site.pop(own, None)
     STAGING_SETTINGS.parent.mkdir(mode=0o750, exist_ok=True)
@@ -65,11 +72,22 @@ def stage(arguments: Namespace) -> Json:
     shutil.chown(STAGING_WRITES, STAGING_USER)
     address = data["database"]["address"].partition(":")[0]
     run_patiently("nft", "-f", "-", given=STAGING_FIREWALL.format(user=STAGING_USER, address=address))
+    run_patiently("systemd-tmpfiles", "--create", "-", given=HIDDEN_SOCKETS)
     result = run_wordpress(folder, "schema", json.dumps(data), STAGING_USER, STAGING_SETTINGS)
     more = run_wordpress(folder, "plugins", "", STAGING_USER, STAGING_SETTINGS)
     set_link(STAGING, folder)
-    run_smoke_test(STAGING, STAGING_AT)
+    if "site" in data:
+        STAGING_SITE.touch()
+    run_smoke_test(STAGING, STAGING_AT, STAGING_SETTINGS)
     return result | more | {"locked_s": result["locked_s"] + more["locked_s"], "can_inspect": True}
+
+
+def build_site_settings(site: Json | None) -> Json:
+    """Return the settings of a staging site that people open. Its key stays, so that a deployment ends no session."""
+    if site is None:
+        return {}
+    key = read_json(STAGING_SETTINGS).get("key") or secrets.token_hex(32)
+    return {"address": site["url"], "key": key, "page_cache": False, "page_cache_ttl_s": 0, "staging_site": site}
 
 
 def inspect(_arguments: Namespace) -> StagingReport:

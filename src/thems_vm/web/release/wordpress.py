@@ -19,6 +19,9 @@ from thems_vm.web.release.layout import (
     PHP,
     SANDBOX,
     SETTINGS,
+    STAGING,
+    STAGING_SETTINGS,
+    STAGING_SITE,
     STAGING_USER,
     SYNC_S,
     TEST_REQUESTS,
@@ -48,10 +51,10 @@ def run_wordpress(folder: Path, command: str, data: str = "", user: str = USER, 
     return result
 
 
-def run_smoke_test(link: Path = NEXT, at: str = NEXT_AT) -> None:
+def run_smoke_test(link: Path = NEXT, at: str = NEXT_AT, settings: Path = SETTINGS) -> None:
     """Request the site manifest's smoke test pages, which also warms OPcache. Raise CommandFailed if one fails."""
     pages = read_manifest(link).get("pages", ["/"])
-    address = urlsplit(json.loads(SETTINGS.read_text())["address"])
+    address = urlsplit(json.loads(settings.read_text())["address"])
     headers = {"Host": address.netloc, "X-Forwarded-Proto": address.scheme, "User-Agent": "thems-jobs"}
     opener = urllib.request.build_opener(NoRedirect)
     logged = LOG.stat().st_size if LOG.exists() else 0
@@ -88,6 +91,8 @@ class NoRedirect(urllib.request.HTTPRedirectHandler):
 
 def run_cron(_arguments: Namespace) -> Json:
     """Run the due WP-Cron events, unless another web server is running them."""
+    if STAGING_SITE.exists():
+        return run_wordpress(STAGING.resolve(), "events", "", STAGING_USER, STAGING_SETTINGS)
     folder = CURRENT.resolve()
     try_mounts("mount")
     try_mounts("sync", SYNC_S)

@@ -192,3 +192,8 @@ balancer_rate_limit_patterns:
 balancer_server_maxconn: 0
 # Directory of the 429 and waiting room pages.
 balancer_texts: /etc/haproxy/texts
+# Staging sites: {host name: ADDRESS:PORT}, the URL of the shop's media, and the password of their user `staging`.
+# ops/shop/staging_site.py derives the same password.
+balancer_staging_sites: {}
+balancer_staging_media_url: ""
+balancer_staging_password: "{{ (('staging ' ~ lookup('file', balancer_staging_secrets.key_file) | trim) | hash('sha256'))[:32] }}"

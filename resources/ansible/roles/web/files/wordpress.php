@@ -217,9 +217,13 @@ function install(array $given): void
 /** Create the administrator if there is none. */
 function administrator(array $person): void
 {
-    if (!get_users(['role' => 'administrator', 'number' => 1])) {
+    $is_required = $person['is_required'] ?? false;  // on a staging site, where no other account has a password
+    if ($is_required || !get_users(['role' => 'administrator', 'number' => 1])) {
         $id = username_exists($person['name']) ?: wp_create_user($person['name'], $person['password'], $person['email']);
-        (new WP_User($id))->set_role('administrator');
+        ($user = new WP_User($id))->set_role('administrator');
+        if ($is_required && !wp_check_password($person['password'], $user->user_pass)) {
+            wp_set_password($person['password'], $id);
+        }
     }
 }
 

@@ -57,12 +57,18 @@ if (isset($_GET['thems-shop-check'])) {
 }
 
 // On staging: suppress all email, and let orders be paid without a payment provider.
-if (json_decode((string) file_get_contents(getenv('THEMS_SITE') ?: '/etc/thems-site/settings.json'), true)['trial'] ?? false) {
+(static function (array $site): void {
+    if (!($site['trial'] ?? false)) {
+        return;
+    }
     add_filter('pre_wp_mail', '__return_true');
     add_filter('option_woocommerce_cod_settings', static fn($found) => ['enabled' => 'yes'] + (array) $found);
     add_filter('default_option_woocommerce_cod_settings', static fn() => ['enabled' => 'yes']);
     require __DIR__ . '/thems-trial/payu.php';
-}
+    if (isset($site['staging_site'])) {
+        (require __DIR__ . '/thems-trial/site.php')($site['staging_site']);
+    }
+})(json_decode((string) file_get_contents(getenv('THEMS_SITE') ?: '/etc/thems-site/settings.json'), true));
 
 add_filter('plugin_action_links', static fn(mixed $links): mixed =>
     is_array($links) ? array_diff_key($links, ['activate' => 0, 'deactivate' => 0]) : $links);

@@ -72,8 +72,10 @@ function submit(array $site, array $options, array $recipients, string $message)
     if (!$to) {
         return [EX_USAGE, 'the message has no recipient with a domain'];
     }
-    if ($site['trial'] ?? false) {
-        return [0, ''];  // nothing leaves staging
+    if ($site['trial'] ?? false) {  // nothing leaves staging
+        require_once __DIR__ . '/../thems-trial/mailbox.php';
+        isset($site['staging_site']) && \Thems\Trial\catch_email(implode(', ', $to), trim($read('Subject')), $message, false);
+        return [0, ''];
     }
     if (!relay()) {
         return [EX_UNAVAILABLE, 'there is no SMTP relay. Set shop.smtp_relay in the platform file'];

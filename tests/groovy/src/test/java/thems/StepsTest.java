@@ -170,6 +170,22 @@ class StepsTest {
     }
 
     @Test
+    void aStagingSiteIsCreatedAfterApproval() throws Exception {
+        controller.params.putAll(Map.of("ACTION", "up", "BRANCH", "theme", "UNTIL", "6 hours", "DRY_RUN", false));
+        Map<?, ?> given = build("staging", Run.ends(3, "Plan."), Run.ends(0, "Done."));
+        assertEquals(List.of("theme", "6 hours"), List.of(given.get("branch"), given.get("until")));
+        assertEquals(1, controller.all("input").size());
+    }
+
+    @Test
+    void stagingSitesAreListedWithoutTheOtherFields() throws Exception {
+        controller.params.putAll(Map.of("ACTION", "list", "BRANCH", "theme", "UNTIL", "", "DRY_RUN", false));
+        Map<?, ?> given = build("staging", Run.ends(0, "Done."));
+        assertEquals(List.of(false, false), List.of(given.containsKey("branch"), given.containsKey("until")));
+        assertEquals(List.of(), controller.all("input"));
+    }
+
+    @Test
     void aRepairOfTheReplicaRunsOnceAndInFull() throws Exception {
         controller.params.putAll(Map.of("MAX_DELETE", "1200", "FROM_REPLICA", false, "DRY_RUN", false));
         Map<?, ?> given = build("store-replicate", Run.ends(0, "Done."));
