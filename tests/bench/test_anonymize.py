@@ -48,7 +48,7 @@ def test_anonymizing_takes_little_longer_than_a_plain_copy(tmp_path: Path, tell:
             plain_s += measure_s(lambda: subprocess.run(pipe, check=True))
             scrub_s += measure_s(build_anonymizer(copy, prefix=PREFIX).scrub)
             load = create_database(target, "copy").stream(build_anonymizer(live, prefix=PREFIX).stream_dump(urls))
-            masked_s += measure_s(lambda load=load: list(load))  # type: ignore[misc]
+            masked_s += measure_s(lambda load=load: list(load))
             assert copy.run(TOTALS) == live.run(TOTALS)
         tracemalloc.start()
         size = sum(map(len, build_anonymizer(live, prefix=PREFIX).stream_dump(urls)))

@@ -149,12 +149,12 @@ def play_administrator(seed: int, trace: Callable[[str], None] = lambda _line: N
     schedule.clock.pass_by(0.01)
     _finish(schedule, wish, lambda: administrator.has_stopped_a_vm)
     schedule.clock.pass_by(WORKING_S + LONGEST_LOCK_S)
-    _check_verdict(schedule, _read_status(schedule))
+    _check_verdict(schedule, read_status(schedule))
     outcome = _finish(schedule, provision_wish(schedule.platform))
     schedule.assert_converged(wish)
     administrator._check_additions()
     again = _finish(schedule, provision_wish(schedule.platform))
-    for message in (outcome.message, again.message, _read_status(schedule)):
+    for message in (outcome.message, again.message, read_status(schedule)):
         _check_verdict(schedule, message)
 
 
@@ -175,7 +175,7 @@ def play_night(shop: Shop, chance: random.Random) -> None:
     administrator._check_additions()
 
 
-def _read_status(schedule: Schedule) -> str:
+def read_status(schedule: Schedule) -> str:
     """Return the last line of `status`."""
     platform = schedule.platform
     session = Session(schedule.world, schedule.chance, Faults(), lambda: None, schedule.late, schedule.clock.stop)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.simulation.administrator import play_night
+from tests.simulation.administrator import play_night, read_status
 from tests.simulation.nights import STORAGES, set_up_shop
 from tests.simulation.schedules import ROLES, Schedule, make_platform, provision_wish, scale_wish
 from tests.simulation.session import Faults, Session
@@ -138,6 +138,20 @@ def test_a_clone_in_the_pool_blocks_scaling_only_while_it_runs(running: bool, co
     clone = Vm(5000, f"Copy-of-VM-{vm.name}", vm.node, vm.pool, vm.description, vm.tags, running=running)
     schedule.world.vms[clone.vmid], schedule.monitor.foreign[clone.vmid] = clone, clone.state()
     assert scale_for_gala(schedule).exit is code
+
+
+def test_status_notices_a_slow_template_and_a_clone_that_starts_at_boot() -> None:
+    schedule = begin()
+    vm = schedule.in_use("web")[0]
+    assert "as declared" in read_status(schedule)
+    template = schedule.world.vms[max(vmid for vmid, one in schedule.world.vms.items() if one.template)]
+    template.options["cpulimit"] = "0.1"
+    assert "as declared" not in read_status(schedule)
+    del template.options["cpulimit"]
+    clone = Vm(5000, "copy", vm.node, vm.pool, vm.description, vm.tags, options={"onboot": "1"})
+    schedule.world.vms[clone.vmid], schedule.monitor.foreign[clone.vmid] = clone, clone.state()
+    assert "as declared" not in read_status(schedule)
+    assert scale_for_gala(schedule).exit is ExitCode.OK
 
 
 def test_a_rollback_waits_for_the_backup_of_a_template() -> None:

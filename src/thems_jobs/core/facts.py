@@ -242,6 +242,8 @@ class UnmanagedVm:
     runs: bool = False  # its node is unreachable, but its IP address responds
     tier: str = ""  # it lacks a valid stamp, but has the pool, name and VMID of a VM of this tier
     remedy: str = ""  # set if its tags also show that its stamp was damaged or deleted
+    clone_of: str = ""  # the managed VM whose IP address it uses, or will after a reboot
+    blocks: bool = True  # False for a stopped clone outside the platform's ranges
 
 
 class NodeDegradation(StrEnum):
@@ -317,6 +319,7 @@ class TemplateImage:
     storage: str = ""  # where its disk is, and those of its clones will be; "" if unknown
     can_link: bool = True  # False if its storage has no linked clones, as thick LVM: each clone copies the whole disk
     lock: str = ""  # Proxmox's, when it was read; a locked template cannot be cloned
+    options: Mapping[str, str] = field(default_factory=dict, compare=False, repr=False)  # of qm.conf(5)
 
     @property
     def build(self) -> str:

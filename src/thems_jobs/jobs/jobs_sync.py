@@ -27,7 +27,7 @@ from thems_jobs.core.jenkins.definitions import (
     find_stopped_timers,
     is_in_sync,
     plan_sync,
-    preserve_disabled,
+    preserve_local_settings,
 )
 from thems_jobs.core.outcome import ExitCode, Outcome, StepRun
 from thems_jobs.core.plan import Action, Plan, Refusal, Step, estimate_step_s
@@ -210,7 +210,7 @@ def _sync_job(jenkins: Jenkins, definitions: Mapping[str, Definition], step: Ste
         return _disable(jenkins, step.target, found)
     wanted = definitions[step.target]
     if found is not None:
-        wanted = preserve_disabled(wanted, found)
+        wanted = preserve_local_settings(wanted, found)
     if found is not None and is_in_sync(wanted, found):
         return ""
     if step.action is Action.CREATE_JOB and found is None:

@@ -369,6 +369,17 @@ def test_a_manual_change_is_shown_and_reverted(
 
 
 @pytest.mark.usefixtures("in_order")
+def test_a_jobs_own_permissions_are_kept(sync: Sync, jenkins: JenkinsServer) -> None:
+    job, tag = "shop/restore", "hudson.security.AuthorizationMatrixProperty"
+    permissions = f"<{tag}><permission>GROUP:hudson.model.Item.Build:dba</permission></{tag}>"
+    jenkins.edit(job, "<properties>", f"<properties>{permissions}")
+    assert sync("plan", "--detailed-exitcode")[0] == 0
+    jenkins.edit(job, "Restore database", "Restore it")
+    assert sync("apply", "--yes")[1]["message"] == "Done: 1 updated."
+    assert "hudson.model.Item.Build:dba" in jenkins.items[job]
+
+
+@pytest.mark.usefixtures("in_order")
 def test_a_manually_disabled_job_stays_disabled_and_is_reported(sync: Sync, jenkins: JenkinsServer) -> None:
     job, off = "shop/routine", "shop/routine was disabled in Jenkins and stays disabled."
     jenkins.edit(job, "<disabled>false</disabled>", "<disabled>true</disabled>")

@@ -19,6 +19,7 @@ MARKER = re.compile(r"Defined in git: jobs/([a-z0-9-]+)\.yaml")
 SOURCE = re.compile(r"THEMS_PLATFORM_(?:REPOSITORY|DIRECTORY)=(.*?)(?:'|&apos;|&#39;),$", re.MULTILINE)
 SSH_KEY = "thems-ssh-key"
 TIMER = "hudson.triggers.TimerTrigger"
+PERMISSIONS = "hudson.security.AuthorizationMatrixProperty"  # of one job, by the plugin matrix-auth
 LIBRARIES = "org.jenkinsci.plugins.workflow.libs.FolderLibraries"
 MULTIBRANCH = "org.jenkinsci.plugins.workflow.multibranch.WorkflowMultiBranchProject"  # it creates its own jobs
 
@@ -119,9 +120,8 @@ def plan_sync(definitions: Definitions, live: LiveJobs, disable_left: bool) -> S
         if refusal:
             refusals.append(refusal)
             continue
-        kept = preserve_disabled(job, str(found))
-        disabled += [job.name] if kept is not job else []
-        wanted = job_xml.normalize(kept.xml)
+        disabled += [job.name] if _preserve_disabled(job, str(found)) is not job else []
+        wanted = job_xml.normalize(preserve_local_settings(job, str(found)).xml)
         if before != wanted:
             differences[job.name] = job_xml.format_diff(before, wanted)
             # A job loses its own timer only once the routine is there to run it.
@@ -200,7 +200,16 @@ def list_job_gate_states(refusals: Sequence[Refusal], looked: bool) -> list[Gate
     ]
 
 
-def preserve_disabled(definition: Definition, found: str) -> Definition:
+def preserve_local_settings(definition: Definition, found: str) -> Definition:
+    """Return the definition with what administrators own in the live config.xml `found`: permissions, and disabled."""
+    kept = _preserve_disabled(definition, found)
+    permissions = re.search(f"<{PERMISSIONS}[ >].*?</{PERMISSIONS}>", found, re.DOTALL)
+    if permissions is None or PERMISSIONS in kept.xml:
+        return kept
+    return replace(kept, xml=kept.xml.replace("<properties>", f"<properties>{permissions[0]}", 1))
+
+
+def _preserve_disabled(definition: Definition, found: str) -> Definition:
     """Return the definition, disabled if the job is disabled in its live config.xml `found`."""
     if job_xml.get_field(found, "disabled") != "true" or job_xml.get_field(definition.xml, "disabled") == "true":
         return definition

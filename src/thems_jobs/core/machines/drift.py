@@ -24,10 +24,17 @@ HAZARDS = {
     "boot": "has no disk in its boot order, so it stays down after a reboot. Add its disk to Boot Order in Proxmox",
     "balloon": "can lose memory to its node by ballooning. Raise its minimum memory in Proxmox",
     "cpulimit": "has a CPU limit below its cores, so it is slower than planned. Remove the limit in Proxmox",
+    "mtu": "has an MTU below 1500, so large packets may be lost. Clear it on its network device in Proxmox",
+    "throttle": "has a bandwidth limit on a disk, so it is slower than planned. Remove the limit in Proxmox",
+    "cache": "has a disk with the cache mode unsafe, so a crash of its node corrupts it. Choose another in Proxmox",
+    "freeze": "freezes its CPU at startup, so it stays down after a reboot. Turn that option off in Proxmox",
+    "kvm": "has KVM hardware virtualization disabled, so it is far too slow after a reboot. Enable it in Proxmox",
+    "bios": "has UEFI firmware without an EFI disk, so it may not boot. Set its BIOS back in Proxmox",
     "disks": "has a further disk, so OS upgrades skip it. Reassign the disk to another VM in Proxmox",
     "onboot": "is off on purpose, but starts when its node boots. Turn off its Start at boot in Proxmox",
 }
 _DISK, _NIC = re.compile(r"(?:scsi|virtio|sata|ide)\d+"), re.compile(r"net\d+")
+_DISK_LIMIT = re.compile(r"(m?bps|iops)(_rd|_wr)?")
 
 
 def list_switched_off(stamp: Stamp, options: Mapping[str, str], tags: Collection[str]) -> tuple[str, ...]:
@@ -37,17 +44,26 @@ def list_switched_off(stamp: Stamp, options: Mapping[str, str], tags: Collection
     return tuple(key for key in SWITCHES if key not in on and stamp.phase is Phase.SERVING)
 
 
-def list_hazards(tier: Tier, stamp: Stamp, options: Mapping[str, str], keeps_data: bool = False) -> tuple[str, ...]:
-    """Return the keys of HAZARDS that apply to a VM's configuration. A `balloon`, `cpulimit` or `rate` of 0 is off."""
+def list_hazards(
+    tier: Tier, stamp: Stamp | None, options: Mapping[str, str], keeps_data: bool = False
+) -> tuple[str, ...]:
+    """Return the keys of HAZARDS that apply to these options. A limit of 0 is off; an MTU of 1 is the bridge's."""
     order, nic = re.search(r"order=([^,]*)", options.get("boot", "")), _parse_properties(options.get("net0", ""))
+    disks = [one for key in _list_disks(options) for one in _parse_properties(options[key]).items()]
     found = {
         "link_down": nic.get("link_down") == "1",
         "rate": float(nic.get("rate") or 0) > 0,
         "boot": order is not None and not {*order[1].split(";")} & {*_list_disks(options)},
         "balloon": 0 < int(options.get("balloon") or 0) < tier.memory_mib,
         "cpulimit": 0 < float(options.get("cpulimit") or 0) < tier.cores,
+        "mtu": 1 < int(nic.get("mtu") or 0) < 1500,
+        "throttle": any(_DISK_LIMIT.fullmatch(key) and float(value) for key, value in disks),
+        "cache": ("cache", "unsafe") in disks,
+        "freeze": options.get("freeze") == "1",
+        "kvm": options.get("kvm") == "0",
+        "bios": options.get("bios") == "ovmf" and "efidisk0" not in options,
         "disks": len(_list_disks(options)) > 1 and not keeps_data,  # those are upgraded in place
-        "onboot": stamp.phase in SWITCHED_OFF and options.get("onboot") == "1",
+        "onboot": stamp is not None and stamp.phase in SWITCHED_OFF and options.get("onboot") == "1",
     }
     return tuple(key for key, applies in found.items() if applies)
 
@@ -104,7 +120,25 @@ def find_drift(platform: Platform, facts: Facts, usages: TierUsages) -> dict[str
             found |= _check_settings(platform, machine)
         for machine in (*serving, *facts.list_standby(tier), *facts.list_retained(tier)):
             found |= {f"{machine.name} {key}": f"{machine.name} {HAZARDS[key]}" for key in machine.hazards}
+        found |= _check_templates(platform, facts, tier)
+    for vm in (vm for vm in facts.unmanaged_vms if vm.clone_of):
+        fact = f"VM {vm.vmid} ({vm.name}) is a clone of {vm.clone_of} with its IP address, and runs or starts at boot"
+        found[f"VM {vm.vmid} clone"] = f"{fact}. Disconnect its NIC in Proxmox"
     return found
+
+
+def _check_templates(platform: Platform, facts: Facts, tier: str) -> Iterator[tuple[str, str]]:
+    """Report the settings of a tier's newest template that each clone would inherit."""
+    for one in facts.templates.get(tier, ()):
+        for key in list_hazards(platform.tiers[tier], None, one.options, keeps_data=True):
+            yield f"template {one.vmid} {key}", f"Each clone of template {one.vmid} ({one.name}) {HAZARDS[key]}"
+
+
+def find_original(platform: Platform, vmid: int, stamp: Stamp | None, options: Mapping[str, str], runs: bool) -> str:
+    """Return the VM whose IP address an administrator's clone uses, or will when its node boots; else ""."""
+    is_clone = stamp is not None and stamp.platform == platform.name and stamp.vmid != vmid
+    may_run = (runs or options.get("onboot") == "1") and "link_down=1" not in options.get("net0", "")
+    return stamp.machine if stamp and is_clone and may_run else ""
 
 
 def _check_placement(platform: Platform, tier: str, serving: list[Machine], needed: int) -> Iterator[tuple[str, str]]:

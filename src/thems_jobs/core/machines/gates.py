@@ -85,6 +85,7 @@ def check_unmanaged_vms(facts: Facts, tiers: Collection[str] | None = None) -> l
             "of the pool, with another name and VMID, or change the platform file.",
         )
         for vm in facts.unmanaged_vms
+        if vm.blocks
         if tiers is None or not vm.tier or vm.tier in tiers
     ]  # fmt: skip
 

@@ -10,7 +10,7 @@ from thems_jobs.clients.ssh import Ssh
 from thems_jobs.core.checks import Check, report_next_step, report_unknown, run_guarded
 from thems_jobs.core.facts import Facts, Machine, UnmanagedVm
 from thems_jobs.core.humanize import format_count, format_mib
-from thems_jobs.core.machines.drift import find_drift
+from thems_jobs.core.machines.drift import find_drift, find_original
 from thems_jobs.core.machines.identity import (
     format_destroy_command,
     get_address,
@@ -167,12 +167,11 @@ def _check_clones(view: View) -> Iterator[Check]:
             continue
         config = view.proxmox.fetch_config(vm.node, vm.vmid)
         stamp = read_stamp(config.description) if config else None
-        if not (config and stamp and stamp.platform == view.platform.name and stamp.vmid != vm.vmid):
-            continue
-        may_run = vm.status == "running" or config.options.get("onboot") == "1"
-        if may_run and "link_down=1" not in config.options.get("net0", ""):
+        if config and (
+            original := find_original(view.platform, vm.vmid, stamp, config.options, vm.status == "running")
+        ):
             state = "runs" if vm.status == "running" else "starts when its node boots"
-            measured = f"VM {vm.vmid} ({vm.name}) is a clone of {stamp.machine} with its IP address, and {state}."
+            measured = f"VM {vm.vmid} ({vm.name}) is a clone of {original} with its IP address, and {state}."
             yield Check(f"clone {vm.vmid}", False, measured, "no second user", "Disconnect its NIC.", needed=False)
 
 

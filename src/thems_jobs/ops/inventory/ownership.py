@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from thems_jobs.clients.proxmox import Resources, VmConfig, VmRow
 from thems_jobs.core.facts import IDLE, SWITCHED_OFF, Machine, Node, Phase, Stamp, Unknown, UnmanagedVm
-from thems_jobs.core.machines.drift import list_additions, list_hazards, list_switched_off
+from thems_jobs.core.machines.drift import find_original, list_additions, list_hazards, list_switched_off
 from thems_jobs.core.machines.identity import (
     NO_STAMP,
     TEMPLATE_TAG,
@@ -82,12 +82,12 @@ def classify_vms(
     names = {intent.vmid: name for name, intent in intents.items()}
     found, unmanaged, orphaned = list[Machine](), list[UnmanagedVm](), list[UnmanagedVm]()
 
-    def reject(row: VmRow, name: str, reason: str) -> None:
+    def reject(row: VmRow, name: str, reason: str, clone_of: str = "") -> None:
         if row.vmid in names:
             taken = f"VM {row.vmid} is taken: {reason}"
             found.append(replace(build_reserved_machine(platform, names[row.vmid], row.vmid), clone=taken))
         else:
-            unmanaged.append(UnmanagedVm(row.vmid, name, row.pool, reason))
+            unmanaged.append(UnmanagedVm(row.vmid, name, row.pool, reason, clone_of=clone_of))
 
     for row, config in configs.items():
         if row.kind != "qemu":
@@ -106,20 +106,22 @@ def classify_vms(
             continue
         stamp = read_stamp(config.description)
         reason = ownership_problem(platform, row.vmid, config.name, row.pool, stamp)
+        original = find_original(platform, row.vmid, stamp, config.options, row.status == "running")
         if not reason:
             found.append(_build_machine(platform, row, config))
         elif stamp and stamp.phase in SWITCHED_OFF and row.status != "running" and _only_renamed(platform, row, stamp):
             by = RENAMED.format(config.name)
             orphaned.append(UnmanagedVm(row.vmid, stamp.machine, row.pool, by, row.node, kept=True))
         elif row.vmid not in names and is_stopped_clone(platform, row, stamp):
-            continue
+            clone = UnmanagedVm(row.vmid, config.name, row.pool, reason, clone_of=original, blocks=False)
+            unmanaged += [clone] if original else []
         elif row.vmid not in names and (config.is_half_cloned or (config.lock == "clone" and awaits_pool)):
             orphaned.append(UnmanagedVm(row.vmid, config.name, row.pool, FAILED_CLONE.format(CLONE_LOST), row.node))
         elif reason == NO_STAMP and row.vmid not in names:
             vm = UnmanagedVm(row.vmid, config.name, row.pool, reason)
             unmanaged.append(diagnose_stamp(platform, vm, config.tags, config.description))
         else:
-            reject(row, config.name, reason)
+            reject(row, config.name, reason, original)
     machines, duplicates, old = split_duplicates(platform, found)
     for name, intent in intents.items():
         if name not in machines:

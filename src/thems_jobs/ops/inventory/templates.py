@@ -96,6 +96,7 @@ def _templates(images: Iterable[TemplateCandidate]) -> list[TemplateImage]:
             found.stamp.built_at if found.stamp else found.config.created_at, found.stamp.roles if found.stamp else "",
             found.stamp.source if found.stamp else "", found.stamp.promotion if found.stamp else Promotion.DONE,
             found.config.storage, can_link=all(map(BASE.search, found.config.volumes)), lock=found.config.lock,
+            options=found.config.options,
         )
         for found in images
         if found.config.is_template
