@@ -8,6 +8,6 @@ ss -tunap > sockets.txt 2>&1
 nft list set inet thems php_rejected > rejected-connections.txt 2>&1
 journalctl --no-pager --output=short-iso > journal.txt 2>&1
 thems-release changes > modified-files.json 2>&1
-tar --create --gzip --ignore-failed-read --one-file-system --warning=no-file-ignored ./* /var/log/apache2 /var/log/php* \
-	/tmp /var/tmp /dev/shm /srv/shop/shared/local /var/lib/thems-wp/home /var/spool/cron
+tar --create --gzip --sparse --ignore-failed-read --one-file-system --warning=no-file-ignored ./* /var/log/apache2 \
+	/var/log/php* /tmp /var/tmp /dev/shm /srv/shop/shared/local /var/lib/thems-wp/home /var/spool/cron
 [ $? -le 1 ] # 1: a log has grown meanwhile

@@ -72,7 +72,7 @@ def test_an_incident_locks_the_attacker_out_while_customers_buy(shop: DatabaseSh
     secrets, intruder, web = shop.layout.directory / "secrets", Browser(shop), shop.tier("web")
     before = {name: (secrets / name).read_text() for name in ROTATED}
     intruder.log_in(shop)
-    shop.ssh(web[0], f"sudo -u shop touch /var/tmp/left-behind-{number}")
+    shop.ssh(web[0], f"sudo -u shop truncate --size=200G /var/tmp/left-behind-{number}")
     began = time.time()
     with shopping(shop, changes_key=True):
         run = shop.run("incident", "--evidence", str(shop.folder / f"evidence-{number}"), "--yes")

@@ -3,7 +3,9 @@
 import hashlib
 import shlex
 import shutil
+import signal
 import subprocess
+import threading
 from collections.abc import Sequence
 from pathlib import Path
 from typing import IO
@@ -23,6 +25,7 @@ from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.init.secrets import make_directory, replace_password
 
 TIMEOUT_S = 600.0
+WEB_EVIDENCE_S = 120.0  # for each web server: its intruder must not delay the rest
 BATCH = 1000  # rows of one write set
 # By the table, without its prefix: the rows that let someone in without a password, and how to revoke them.
 CREDENTIALS = (
@@ -49,21 +52,23 @@ def save_evidence(platform: Platform, clients: Clients, web: Sequence[Machine], 
     script = resources.find_resource("web", "evidence.sh").read_text()
     for machine in web:
         try:
-            _save(clients, machine, script, folder / f"{machine.name}.tar.gz", key_file)
+            _save(clients, machine, script, folder / f"{machine.name}.tar.gz", key_file, WEB_EVIDENCE_S)
         except ThemsError as error:
-            warnings.append(f"There is no evidence from {machine.name}: {error.detail}")
+            warnings.append(f"The evidence from {machine.name} is missing or incomplete: {error.detail}")
     dump = shlex.join(build_dump_command(cluster.flavour, cluster.application.database))
     member = choose_member(platform, clients, writes=False)
     _save(clients, member, f"set -o pipefail; {dump} | gzip -3", folder / "database.sql.gz", key_file)
     return warnings
 
 
-def _save(clients: Clients, machine: Machine, script: str, file: Path, key_file: Path | None) -> None:
+def _save(
+    clients: Clients, machine: Machine, script: str, file: Path, key_file: Path | None, limit_s: float | None = None
+) -> None:
     """Write the output of a root's script to a file, and add that to SHA256SUMS. Raise StepFailed or Unreachable."""
     file = file.with_name(f"{file.name}.age") if key_file else file
     try:
         with clients.ssh.spawn(machine.address, ["sudo", "bash", "-c", script]) as process, file.open("xb") as target:
-            _copy(machine.name, process, target, key_file)
+            _copy(machine.name, process, target, key_file, limit_s)
         with file.open("rb") as written, file.with_name("SHA256SUMS").open("a") as sums:
             sums.write(f"{hashlib.file_digest(written, 'sha256').hexdigest()}  {file.name}\n")
     except OSError as error:
@@ -71,8 +76,13 @@ def _save(clients: Clients, machine: Machine, script: str, file: Path, key_file:
         raise StepFailed(str(file), f"it cannot be written ({error.strerror or error}).", remedy, "incident") from error
 
 
-def _copy(name: str, process: "subprocess.Popen[bytes]", target: IO[bytes], key_file: Path | None) -> None:
+def _copy(
+    name: str, process: "subprocess.Popen[bytes]", target: IO[bytes], key_file: Path | None, limit_s: float | None
+) -> None:
     assert process.stdout  # noqa: S101 - it is a pipe
+    deadline = threading.Timer(limit_s or threading.TIMEOUT_MAX, process.kill)
+    deadline.daemon = True
+    deadline.start()
     try:
         if key_file:
             encrypt_file(process.stdout, target, key_file)
@@ -80,8 +90,10 @@ def _copy(name: str, process: "subprocess.Popen[bytes]", target: IO[bytes], key_
             shutil.copyfileobj(process.stdout, target)
         error = process.communicate()[1].decode(errors="replace").strip()
     finally:
+        deadline.cancel()
         process.kill()
     if process.returncode:
+        error = f"it took more than {limit_s:g} s." if limit_s and process.returncode == -signal.SIGKILL else error
         raise StepFailed(name, f"its evidence broke off: {error[-300:]}", "Run the same command again.", "incident")
 
 

@@ -63,7 +63,7 @@ def list_remaining_work(platform: Platform, changes: Sequence[Change] | None, ha
         found = "has not run" if changes is None else "found no change"
         return [*lines, f"• The tamper check {found}, so the recovery point is unknown. Search the evidence."]
     return [
-        *lines, "• The tamper check has found these changes. A new user can still log in, and a new key still works:",
+        *lines, "• The tamper check has found these changes. A new user can still log in, and a REST API key works:",
         *(f"  {one.describe(zone)}" for one in changes or ()),
         "• Undo them now, or restore the last recovery point before the first one:",
         f"  thems-jobs restore --to {format_local_iso(int(clean_at), zone)}",
