@@ -2,7 +2,7 @@
 
 import re
 from collections import Counter
-from html.parser import HTMLParser
+from html import unescape
 from urllib.parse import urljoin, urlsplit
 
 from thems_jobs.core.tamper.baseline import SCRIPT, Snapshot, compute_digest
@@ -10,7 +10,18 @@ from thems_jobs.core.tamper.baseline import SCRIPT, Snapshot, compute_digest
 # Files of the release, which only a deployment can change. Settings decide which of them a page loads.
 RELEASED = re.compile(r"/wp-(includes|admin|content/(plugins|mu-plugins|themes))(/[\w@-][\w@.-]*)+\.m?js", re.ASCII)
 DATA_TYPE = re.compile(r"json|template|text/(html|plain)|speculationrules")  # browsers do not run these
-SOURCES = {"script": "src", "iframe": "src", "embed": "src", "object": "data", "base": "href"}
+SOURCES = {
+    "script": ("src", "href", "xlink:href"), "iframe": ("src",), "embed": ("src",), "object": ("data",),
+    "base": ("href",),
+}  # fmt: skip
+# As the HTML standard's tokenizer reads them, 13.2.5.
+_SPACE = r"\t\n\f\r "
+_VALUE = rf"""[{_SPACE}]*+=[{_SPACE}]*+("[^"]*+"|'[^']*+'|[^{_SPACE}>]*+)"""
+TAG = re.compile(rf"<({'|'.join(SOURCES)})(?=[{_SPACE}/>])", re.IGNORECASE | re.ASCII)
+SCRIPT_END = re.compile(rf"</script[{_SPACE}/>]", re.IGNORECASE | re.ASCII)
+ATTRIBUTE = re.compile(rf">|([^{_SPACE}/>][^{_SPACE}/>=]*+)(?:{_VALUE})?")
+HANDLER = re.compile(rf"""[{_SPACE}/"'](?:on[a-z]{{3,40}}+|srcdoc){_VALUE}""", re.IGNORECASE | re.ASCII)
+MAX_TAGS, MAX_TAG = 1000, 1 << 16  # of a page; characters of one
 # An inline script's nonces and settings differ between requests, so it is known by the names in its code.
 TOKEN = re.compile(r""""(?:[^"\\\n]|\\.)*+"|'(?:[^'\\\n]|\\.)*+'|\d\w*|([A-Za-z_$][\w$]*)""")
 LITERALS = frozenset({"", "true", "false", "null"})
@@ -19,37 +30,55 @@ HOST = re.compile(r"//((?:[a-z0-9-]+\.)+[a-z]{2,})", re.IGNORECASE)
 KEYWORDS = frozenset({"var", "let", "const", "function", "if", "window", "document", "new", "return"})
 
 
-class _Page(HTMLParser):
-    """Collects the URLs that a page runs or embeds, and its inline code."""
+def _read_attributes(html: str, start: int) -> tuple[dict[str, str], int]:
+    """Return the attributes that begin at `start`, and the end of their tag. Raise ValueError if it has none."""
+    found, tag = dict[str, str](), html[start : start + MAX_TAG]
+    for one in ATTRIBUTE.finditer(tag):
+        if one[0] == ">":
+            return found, start + one.end()
+        found.setdefault(one[1].lower(), _unquote(one[2] or ""))  # a browser uses the first
+    raise ValueError(start)
 
-    def __init__(self) -> None:
-        super().__init__()
-        self.urls, self.code, self._script = list[str](), list[str](), list[str]()
-        self._is_code = False
 
-    def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
-        given = {name: value or "" for name, value in reversed(attrs)}  # a browser uses the first
-        self.code += [value for name, value in given.items() if value and (name.startswith("on") or name == "srcdoc")]
-        self._is_code = tag == "script" and not DATA_TYPE.search(given.get("type", ""))
-        if (self._is_code or tag != "script") and (url := given.get(SOURCES.get(tag, "")) or given.get("xlink:href")):
-            self.urls += [url] if tag in SOURCES else []
+def _unquote(value: str) -> str:
+    return unescape(value[1:-1] if value.startswith(('"', "'")) else value)
 
-    def handle_data(self, data: str) -> None:
-        if self._is_code:
-            self._script.append(data)
 
-    def handle_endtag(self, _tag: str) -> None:
-        if code := "".join(self._script).strip():
-            self.code.append(code)
-        self._script, self._is_code = [], False
+def _scan_page(html: str) -> tuple[list[str], list[str]]:
+    """Return the URLs that a page runs or embeds, and its inline code.
+
+    Markup counts wherever it stands, even in a comment, except in a script's code. So it does not matter where a parser
+    would end a comment, or how it would treat SVG.
+    """
+    urls, code, markup, body = list[str](), list[str](), list[str](), range(0)
+    for number, tag in enumerate(TAG.finditer(html)):
+        if number == MAX_TAGS:
+            return urls, [*code, "too many tags"]
+        if tag.start() in body:
+            continue
+        try:
+            given, start = _read_attributes(html, tag.end())
+        except ValueError:
+            code.append("an unfinished tag")
+            continue
+        name = tag[1].lower()
+        if name == "script" and DATA_TYPE.search(given.get("type", "")):
+            continue
+        urls += [given[key] for key in SOURCES[name] if given.get(key)]
+        if name == "script":
+            end = closing.start() if (closing := SCRIPT_END.search(html, start)) else len(html)
+            code.append(html[start:end].strip())
+            if start >= body.stop:  # else it is in another tag's attribute
+                markup.append(html[body.stop : start])
+                body = range(start, end)
+    code += [_unquote(handler[1]) for handler in HANDLER.finditer(" ".join([*markup, html[body.stop :]]))]
+    return urls, [*filter(None, code)]
 
 
 def list_scripts(html: str, site: str) -> Snapshot:
     """Return a page's scripts that are no files of the release. `site` is the shop's URL."""
-    page = _Page()
-    page.feed(html)
-    page.close()
-    found = Counter([*filter(None, (_name_url(url, site) for url in page.urls)), *map(_name_code, page.code)])
+    urls, code = _scan_page(html)
+    found = Counter([*filter(None, (_name_url(url, site) for url in urls)), *map(_name_code, code)])
     # Each further occurrence is a trait: a copy of a loader, with other settings, has the name of its original.
     return {
         f"{SCRIPT}{name}": frozenset(["", *(f"occurrence {number + 1}" for number in range(1, count))])

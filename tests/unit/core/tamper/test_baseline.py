@@ -74,6 +74,11 @@ def test_the_stored_format_is_read() -> None:
         ('<script src="//example.net/wp-content/plugins/a/b.js"></script>', 1),
         ('<iframe src="https://example.net/form"></iframe><base href="https://example.net/">', 2),
         ('<img src="a.png" onload="show(1)"><script type="module">run()</script>', 2),
+        ('<svg><script href="https://a.example/a.js"></script></svg>', 1),
+        ('<!-- <script src="https://a.example/a.js"></script> -->', 1),
+        ('<style><img onerror="run()"></style>', 1),
+        ("""<script>write('<script src="https://a.example/a.js" onload="b()">')</script>""", 1),
+        ('<script src="https://a.example/a.js"', 1),
     ],
 )
 def test_all_code_but_the_release_s_files_is_listed(html: str, count: int) -> None:
