@@ -2,6 +2,7 @@
 
 import gzip
 import re
+import secrets
 import shutil
 import subprocess
 import time
@@ -189,6 +190,15 @@ def test_up_repairs_a_site_whose_database_has_ended(site: Site) -> None:
     assert "To repair it: thems-jobs staging up theme" in site.shop.run("staging", "list", exit_code=5).said
     site.shop.run("staging", "up", "theme", "--yes")
     assert f"{site.url} has theme at" in site.shop.run("staging", "list").said
+
+
+def test_a_new_shop_key_changes_the_password_and_then_opens_the_same_site(site: Site) -> None:
+    old = site.open()
+    (site.shop.layout.directory / "secrets" / "shop-key").write_text(secrets.token_hex(32))
+    site.shop.run("provision", "--yes")
+    assert (old.visit("GET", "/").status_code, site.open().visit("GET", "/").status_code) == (401, 200)
+    site.shop.run("staging", "up", "theme", "--yes")
+    site.open().log_in(site.shop, "staging", site.password)
 
 
 def test_down_removes_it_and_nothing_has_rung(site: Site) -> None:

@@ -180,7 +180,9 @@ def add_result(platform: Platform, clients: Clients, outcome: Outcome) -> Outcom
         return replace(outcome, exit=ExitCode.DEGRADED, message=message, next=outcome.command)
     sites = list_sites(observe_machines(platform, clients, "balancer"))
     own = [site.describe(platform.time_zone) for site in sites if {m.name for m in site.machines} & {*deployed}]
-    return replace(outcome, message=f"Done: {own[0]}." if own else outcome.message, advice=(*outcome.advice, LOG_IN))
+    gaps = (one.message for one in outcome.steps if one.action is Action.LOAD_STAGING and one.message)
+    advice = (*outcome.advice, *gaps, LOG_IN)
+    return replace(outcome, message=f"Done: {own[0]}." if own else outcome.message, advice=advice)
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:

@@ -14,13 +14,18 @@ from thems_jobs.core.importing.serialized import is_serialized, rewrite_serializ
 
 _ENDING = rb"s?([_-]?(live|test|prod(uction)?|sandbox|\d+))?$"
 _SECRET_NAME = re.compile(
-    rb"(secret|password|passwd|passphrase|(?<![a-z])pass|pwd|token|salt|credential|licen[cs]e"
-    rb"|(api|private|secret|access|second|licen[cs]e|auth)[_-]?key)" + _ENDING,
+    rb"(secret|password|passwd|passphrase|(?<![a-z])pass|pwd|token|salt|credential|licen[cs]e|signature|crc"
+    rb"|webhook([_-]?url)?|dsn|(api|private|secret|access|licen[cs]e|auth)key"
+    rb"|(?<!meta)(?<!field)(?<!sort)(?<!order)(?<!option)(?<!post)(?<!term)(?<!form)(?<!cache)(?<!group)[_-]key)"
+    + _ENDING,
     re.IGNORECASE,
 )
-_KEY_NAME = re.compile(rb"(key|signature)" + _ENDING, re.IGNORECASE)  # also meta_key: its value must look random
+_KEY_NAME = re.compile(rb"key" + _ENDING, re.IGNORECASE)  # such as meta_key: its value must look random
 _RANDOM = re.compile(rb"(?=.*\d)\S{12,}")
-_ISSUED = re.compile(rb"\b([sr]k_live_|whsec_|AKIA[A-Z0-9]{16}|xox[abp]-|SG\.[\w-]{20})|PRIVATE KEY-----")
+_ISSUED = re.compile(
+    rb"\b([sr]k_live_|whsec_|AKIA[A-Z0-9]{16}|xox[abp]-|SG\.[\w-]{20})|PRIVATE KEY-----"
+    rb"|hooks\.slack\.com|/api/webhooks/|://[^\s/:@]{1,99}:[^\s/@]{1,199}@"
+)
 _SWITCHES = (b"yes", b"no", b"on", b"off", b"true", b"false", b"0", b"1")
 _EMAIL = re.compile(
     rb"(?<![\w.+-])[\w.+-]{1,64}@(?![\w.-]+\.(?:png|jpe?g|gif|webp|avif|svg|js|css)\b)[\w.-]{1,255}\.[A-Za-z]{2,}"

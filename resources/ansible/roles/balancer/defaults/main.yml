@@ -196,4 +196,5 @@ balancer_texts: /etc/haproxy/texts
 # ops/shop/staging_site.py derives the same password.
 balancer_staging_sites: {}
 balancer_staging_media_url: ""
+balancer_staging_login_file: /etc/haproxy/thems/staging-login
 balancer_staging_password: "{{ (('staging ' ~ lookup('file', balancer_staging_secrets.key_file) | trim) | hash('sha256'))[:32] }}"

@@ -7,6 +7,7 @@
     daemon_reload: true
 
 - name: Reload HAProxy for the TLS certificate
+  listen: Reload HAProxy for the staging password
   ansible.builtin.systemd_service:
     name: haproxy
     state: reloaded

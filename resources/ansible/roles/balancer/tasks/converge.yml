@@ -24,6 +24,16 @@
   when: balancer_certificate.stat.exists | default(false)
   notify: Reload HAProxy for the TLS certificate
 
+- name: Install the digest of the staging sites' Authorization header
+  ansible.builtin.copy:
+    content: "{{ ('Basic ' ~ ('staging:' ~ balancer_staging_password) | b64encode) | hash('sha256') }}\n"
+    dest: "{{ balancer_staging_login_file }}"
+    mode: "0600"
+  no_log: true
+  diff: false
+  when: balancer_staging_sites | length > 0
+  notify: Reload HAProxy for the staging password
+
 - name: Install the CAs of object storage
   ansible.builtin.import_tasks: store-ca.yml
 

@@ -49,6 +49,14 @@
     mode: "0644"
     force: false
 
+- name: Let nobody in to a staging site until there is a password
+  ansible.builtin.copy:
+    content: ""
+    dest: "{{ balancer_staging_login_file }}"
+    mode: "0600"
+    force: false
+  when: balancer_staging_sites | length > 0
+
 - name: Install the 429 and waiting room pages
   ansible.builtin.copy:
     src: "{{ item }}"

@@ -28,5 +28,6 @@ return static function (array $site): void {
         $notice = 'Customers are anonymized, email is caught, payments are fake. All of it is deleted at ' . wp_date('Y-m-d H:i T', (int) $site['until']);
         $bar->add_node(['id' => 'thems-staging-about', 'parent' => 'thems-staging', 'title' => esc_html("$notice.")]);
     }, 35);
+    add_action('admin_bar_menu', static fn(\WP_Admin_Bar $bar) => $bar->remove_node('woocommerce-site-visibility-badge'), PHP_INT_MAX);
     add_action('admin_bar_init', static fn() => wp_add_inline_style('admin-bar', '#wpadminbar { background: #a03500 !important }'));
 };
