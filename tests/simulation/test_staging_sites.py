@@ -122,6 +122,16 @@ def test_a_halted_run_is_finished_or_cleaned_up(shop: Shop, fails: Action) -> No
     assert len(left) == 2
 
 
+def test_an_event_does_not_wait_for_the_backup_of_an_unfinished_site(shop: Shop) -> None:
+    with pytest.raises(AssertionError, match="it fails"):
+        bring_up(shop, fails=Action.DEPLOY_STAGING)
+    for vm in (vm for vm in shop.world.vms.values() if vm.key in list_temporary(shop)):
+        vm.lock = "backup"
+    for hours in (1, 2):
+        shop.start_event({"web": 3}, hours * HOUR_S)
+    assert (len(shop.list_serving("web")), shop.steps["await-unlock"]) == (3, 0)
+
+
 def test_a_site_never_gets_a_vm_that_has_held_customers(shop: Shop) -> None:
     def halt_test(clients: Clients) -> Job:
         job = build_staging_job(shop.platform, clients)

@@ -354,7 +354,8 @@ def _choose(
     machines, last = facts.list_machines(name), [key for key, machine in usage.machines.items() if machine.goes_last]
     gone = {m.name for m in machines if m.name in replaced or m.temporary or is_being_destroyed(m) or cannot_start(m)}
     gone |= _canaries(facts, usage, name)
-    leaving = [machine for machine in machines if machine.name in gone]
+    # A temporary VM has no traffic, so no run waits for Proxmox to unlock it.
+    leaving = [m for m in machines if m.name in gone and not (m.temporary and m.is_locked_by_proxmox)]
     rest = [machine for machine in machines if machine.name not in gone]
     surplus = sort_for_removal(rest, last)
     if not usage.joins:
