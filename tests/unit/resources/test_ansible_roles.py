@@ -21,9 +21,8 @@ def notified(tasks: Any) -> Iterator[str]:
 
 
 def test_every_notified_handler_exists() -> None:
-    handlers = {
-        handler["name"] for path in ROLES.glob("*/handlers/main.yml") for handler in yaml.safe_load(path.read_text())
-    }
+    defined = [handler for path in ROLES.glob("*/handlers/main.yml") for handler in yaml.safe_load(path.read_text())]
+    handlers = {handler[key] for handler in defined for key in ("name", "listen") if key in handler}
     tasks = {path: yaml.safe_load(path.read_text()) for path in ROLES.glob("*/tasks/*.yml")}
     wanted = {name for found in tasks.values() for name in notified(found)} - {f"{{{{ {PASSED_ON} }}}}"}
     assert len(wanted) > 5, "this test finds too few handlers"
