@@ -29,7 +29,7 @@ def fetch_security_updates(clients: Clients, facts: Facts) -> dict[str, Mapping[
         except ThemsError as error:
             return Unknown(error.detail)
 
-    machines = [machine for machine in facts.machines.values() if machine.ssh_open and machine.host_key]
+    machines = [m for m in facts.machines.values() if m.ssh_open and m.host_key and not m.temporary]
     responses = clients.clock.map_parallel(query, machines)
     tiers: dict[str, list[Packages | Unknown]] = {}
     for machine, response in zip(machines, responses, strict=True):
@@ -180,7 +180,8 @@ def fetch_debian_releases(platform: Platform, clients: Clients, facts: Facts) ->
 
 
 def _stateful_machines(platform: Platform, facts: Facts) -> list[Machine]:
-    return [m for m in facts.machines.values() if m.reachable and RULES[platform.tiers[m.tier].role].keeps_data]
+    upgraded = (machine for machine in facts.machines.values() if machine.reachable and not machine.temporary)
+    return [machine for machine in upgraded if RULES[platform.tiers[machine.tier].role].keeps_data]
 
 
 def _fetch_stored_list(clients: Clients, machine: Machine) -> TemplatePackages | None:
