@@ -37,7 +37,6 @@ def diagnose(
     """
     import subprocess
 
-    from thems_jobs.core.outcome import ExitCode
     from thems_jobs.output.report import write_output
 
     if name not in COMMANDS:
@@ -67,5 +66,4 @@ def diagnose(
         last_paragraph = " ".join("\n".join(lines).strip().rpartition("\n\n")[2].split())
         verdict = last_paragraph if name in ("status", "doctor") else ""
         write_output(title, lines, verdict or f"{title}: see the report.", invocation.report_dir)
-    is_misleading = name == "validate" and describe_rejected_commit()  # it has checked the last valid commit
-    raise typer.Exit(process.returncode or (int(ExitCode.DEGRADED) if is_misleading else 0))
+    raise typer.Exit(process.returncode)
