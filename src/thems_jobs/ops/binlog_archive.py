@@ -131,7 +131,11 @@ def _fetch_status(platform: Platform, clients: Clients, facts: Facts) -> Archive
         archived = backups.binlogs.list_segments(since)
     except ThemsError as error:
         return Unknown(error.detail.rstrip("."))
-    problems = {member.name: problem for member, (_, problem) in zip(serving, spools, strict=True) if problem}
+    problems = {
+        member.name: problem
+        for member, (spool, problem) in zip(serving, spools, strict=True)
+        if problem and not archive.is_retrying(problem, spool, facts.at)
+    }
     return archive.build_status(present, archived, [one for spool, _ in spools for one in spool], problems)
 
 

@@ -1,5 +1,6 @@
 """The binlog archive in a real S3 server: the members' uploads and rights, verification, and retention."""
 
+import json
 import os
 import shutil
 import subprocess
@@ -120,6 +121,17 @@ def test_segments_wait_in_the_spool_until_the_store_is_back(service: Service, tm
     assert list_gtids(service.open_backups().binlogs, uuid) == [1, 2, 3]
     assert list_gtids(service.open_backups().binlogs, uuid, since=AT + 3000) == [2, 3]
     assert list_gtids(service.open_backups().binlogs, uuid, since=AT + 3700) == []
+
+
+@pytest.mark.parametrize("has_rotated", [False, True])
+def test_uploads_go_on_during_a_key_rotation(service: Service, tmp_path: Path, has_rotated: bool) -> None:
+    member = create_member(service, tmp_path / "shop-db-1", uuid := str(uuid4()), (1,))
+    accepted = member.settings["upload"]["secret"]
+    previous, member.settings["upload"]["secret"] = ("old", accepted) if has_rotated else (accepted, "new")
+    (member.folder / "binlog.json.before").write_text(json.dumps({"upload": {"secret": previous}}))
+    with member.serve():
+        eventually(lambda: member.run("show") == {"problem": "", "spool": []}, "nothing is uploaded", 60)
+    assert list_gtids(service.open_backups().binlogs, uuid) == [1]
 
 
 def test_a_refused_upload_shows_the_reason(service: Service, tmp_path: Path) -> None:

@@ -253,7 +253,7 @@ def test_a_staging_database_starts_from_a_hot_backup(node: Machine, backup: byte
 def test_a_staging_site_gets_a_server_without_data(node: Machine) -> None:
     write_script(node.folder / "bin" / "systemd-run", 'shift 2; "$@" > "$HERE/log" 2>&1 & echo $! > "$HERE/running"')
     try:
-        assert node.run("lend", "--user", "shop", "--empty", "copy")[0] == 0
+        assert "password" in node.run("lend", "--user", "shop", "--empty", "copy")[1]
     finally:
         os.kill(int((node.folder / "running").read_text()), signal.SIGKILL)
 

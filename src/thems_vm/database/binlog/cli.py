@@ -43,7 +43,7 @@ WRITER_S, READER_S = 5.0, 60.0  # between two segments
 
 
 def upload(target: Settings, path: Path) -> None:
-    """Upload a segment. Try each endpoint, and remember the one that works. Raise CommandFailed if none does."""
+    """Upload a segment. Try each endpoint and secret, and remember what works. Raise CommandFailed if nothing does."""
     with path.open("rb") as file:
         sha256 = hashlib.file_digest(file, "sha256").hexdigest()
         file.seek(0)
@@ -53,16 +53,17 @@ def upload(target: Settings, path: Path) -> None:
     command += ["--connect-timeout", "2", "--speed-time", "5", "--speed-limit", "1000", "--write-out", " %{http_code}"]
     command += ["--aws-sigv4", f"aws:amz:{target['region']}:s3", "--header", f"x-amz-content-sha256: {sha256}"]
     command += ["--header", f"Content-MD5: {md5}", *(["--cacert", target["ca_file"]] if target["ca_file"] else [])]
-    login, errors = "user = " + json.dumps(f"{target['user']}:{target['secret']}"), list[str]()
-    for _ in list(target["endpoints"]):
-        endpoint = target["endpoints"][0]
+    errors = list[str]()
+    for _ in range(len(target["endpoints"]) * len(target["secrets"])):
+        endpoint, login = target["endpoints"][0], "user = " + json.dumps(f"{target['user']}:{target['secrets'][0]}")
         process = execute(*command, f"{endpoint}/{key}", given=login, timeout_s=None)
         if not process.returncode and process.stdout.endswith(" 200"):
             return
         code = re.search(r"<Code>(\w+)", process.stdout)
         reason = code[1] if code else process.stderr.strip()[-200:] or f"HTTP {process.stdout[-3:]}"
         errors.insert(0 if code else len(errors), f"{endpoint}: {reason}")
-        target["endpoints"].append(target["endpoints"].pop(0))
+        tried = target["secrets" if reason == "SignatureDoesNotMatch" else "endpoints"]
+        tried.append(tried.pop(0))
     raise CommandFailed(errors[0])
 
 
@@ -150,8 +151,19 @@ def become_owner(folder: Path) -> None:
         os.environ.update(HOME=str(folder), USER=folder.owner(), LOGNAME=folder.owner())
 
 
+def read_settings(file: Path) -> Settings:
+    """Return the settings, with `upload.secrets`: during a key rotation, the store still has the previous one."""
+    settings: Settings = json.loads(file.read_text())
+    if upload := settings["upload"]:
+        upload["secrets"] = [upload["secret"]]
+        with suppress(FileNotFoundError, KeyError):
+            previous = json.loads(Path(f"{file}.before").read_text())["upload"]["secret"]
+            upload["secrets"] += [previous] if previous != upload["secret"] else []
+    return settings
+
+
 def perform(arguments: argparse.Namespace) -> Spool | None:
-    settings = json.loads(arguments.settings.read_text())
+    settings = read_settings(arguments.settings)
     become_owner(Path(settings["state"]))
     Path(settings["state"], "spool").mkdir(exist_ok=True)
     if arguments.command == "flush":

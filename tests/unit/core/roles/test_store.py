@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from tests.support.fact_builders import seeing, with_machine
-from tests.support.sample_database_tier import follow, order
+from tests.support.sample_database_tier import BARE, SETTINGS, facts_with_databases, follow, order
 from tests.support.sample_platforms import make_platform, serving, sound_facts
 from thems_jobs.core.facts import Facts, Phase, TemplateImage, Unknown
 from thems_jobs.core.plan import Action, Plan, Step, apply_dependencies
@@ -16,7 +16,8 @@ from thems_jobs.core.planners.rolling_upgrade import plan_rolling_upgrade
 from thems_jobs.core.roles.store import StoreNode, get_store_node, get_store_nodes
 from thems_jobs.core.roles.store.rules import plan_additions
 from thems_jobs.core.roles.store.seaweedfs import end_joins, plan_metadata_backup
-from thems_jobs.core.schema.platform import Health, Network, Platform, Template, Tier
+from thems_jobs.core.schema.database import BackupConfig
+from thems_jobs.core.schema.platform import Database, Health, Network, Platform, Template, Tier
 from thems_jobs.core.schema.shop import Administrator, ShopConfig, Uploads
 from thems_jobs.core.schema.store import Store, StoreCluster
 from thems_jobs.core.validation import validate
@@ -182,7 +183,11 @@ SHOP = ShopConfig("http://shop.example.com", "site", "key", Administrator("admin
 
 def with_another_key() -> tuple[Platform, Facts]:
     """Return a platform with uploads in the store, and facts in which the store's key has changed."""
-    platform, facts, machines = replace(PLATFORM, shop=SHOP), with_store(), {}
+    return change_secrets(replace(PLATFORM, shop=SHOP), with_store())
+
+
+def change_secrets(platform: Platform, facts: Facts) -> tuple[Platform, Facts]:
+    machines = {}
     for name, machine in facts.machines.items():
         had = f"roles+{'same' if machine.tier == 'lb' else 'old'}"
         assert machine.stamp
@@ -204,6 +209,16 @@ def test_a_new_key_goes_to_the_web_servers_first_and_to_the_whole_store_at_once(
         assert order(done, "converge shop-web-1", f"converge {store}")
         assert order(done, "converge shop-web-2", f"converge {store}")
     assert not provision(facts).steps
+
+
+def test_a_new_key_goes_to_the_binlog_archivers_before_the_store() -> None:
+    database = Database(1000, cluster=replace(SETTINGS, backup=BackupConfig(bucket="backups")))
+    platform = replace(BARE, tiers={**BARE.tiers, "store": STORE}, store=PLATFORM.store, database=database)
+    facts, store = facts_with_databases(platform), with_store()
+    facts = seeing(facts, machines={**store.machines, **facts.machines}, store_nodes=get_store_nodes(store))
+    plan = plan_tiers(*change_secrets(platform, facts), {"db": 3, "store": 3})
+    members = {f"converge shop-db-{number}" for number in (1, 2, 3)}
+    assert [members <= step.after for step in plan.steps if step.key.startswith("converge shop-store")] == [True] * 3
 
 
 @pytest.mark.parametrize("targets", [{"store": 3}, {"store": 4}, {"web": 2, "store": 3}])

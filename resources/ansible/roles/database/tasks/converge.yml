@@ -15,6 +15,7 @@
         text: "{{ lookup('template', 'binlog.json.j2') }}"
         group: mysql
         mode: 640
+        before: true
       - path: /etc/mysql/thems/store-ca.pem
         text: "{{ lookup('file', database_secrets.store_ca_file) if database_secrets.store_ca_file is defined else '' }}\n"
       - path: /etc/mysql/thems/accounts.sql

@@ -158,6 +158,12 @@ def build_status(
     return ArchiveStatus(tuple(windows), safe[-1].end if safe else 0.0, problems)
 
 
+def is_retrying(problem: str | Unknown, spool: Sequence[Segment], now: float) -> bool:
+    """Return whether a member's problem is only a failed upload within the normal lag, as during a store's failover."""
+    is_upload = isinstance(problem, str) and "cannot be uploaded" in problem
+    return is_upload and bool(spool) and now - min(one.until for one in spool) <= UPLOAD_LAG_S
+
+
 def describe_windows(windows: Sequence[Window], zone: str, now: float | None = None) -> str:
     """Return "from … to …" for each window. With `now`, an end in the last hour is given as "4 s ago"."""
     periods = [[format_local_iso(at, zone) for at in (window.start, window.end)] for window in windows]

@@ -22,6 +22,7 @@ from thems_jobs.core.roles.store import (
     get_store_cluster,
     get_store_nodes,
     is_minio,
+    list_uploaders,
     minio,
     seaweedfs,
 )
@@ -59,24 +60,25 @@ def plan_additions(platform: Platform, facts: Facts, steps: Sequence[Step], targ
 def _plan_key_rotation(platform: Platform, facts: Facts, steps: Sequence[Step]) -> PlanFragment:
     """Return the dependencies and refusals for rotating S3 keys. All storage VMs must get new keys in the same run.
 
-    A store accepts one secret per user, while web servers can try two. So the web servers get a new one first.
+    A store accepts one secret per user, while web servers and binlog archivers can try two. So they get it first.
     """
-    cluster, web = get_store_cluster(platform), platform.balancing.web_tier
+    cluster, database = get_store_cluster(platform), platform.database.cluster if platform.database else None
     given = group_by_tier(platform, [step for step in steps if step.action is Action.CONVERGE])
     if cluster is None or cluster.tier not in given:
         return PlanFragment()
-    uses_it = platform.shop is not None and platform.shop.uploads is not None
+    clients = [platform.balancing.web_tier] if platform.shop and platform.shop.uploads else []
+    clients += [database.tier] if database and list_uploaders(platform) else []
     old = {
         tier: {m.name for m in facts.list_machines(tier) if m.reachable and has_old_secrets(facts, m)}
-        for tier in (cluster.tier, *([web] if uses_it else []))
+        for tier in (cluster.tier, *clients)
     }
     if not old[cluster.tier]:
         return PlanFragment()
-    first = frozenset(step.key for step in given.get(web, []) if step.target in old.get(web, ()))
+    first = frozenset(step.key for tier in clients for step in given.get(tier, []) if step.target in old[tier])
     own = frozenset(step.key for step in given[cluster.tier] if step.target in old[cluster.tier])
     joins = frozenset(step.key for step in steps if step.action is Action.JOIN and step.target not in old[cluster.tier])
     dependencies = (
-        Dependency(own, first, "web servers know both keys"),
+        Dependency(own, first, "its clients know both keys"),
         Dependency(joins, own, "all need the same keys"),
     )
     late = sorted(set[str]().union(*old.values()) - {step.target for tier in given.values() for step in tier})

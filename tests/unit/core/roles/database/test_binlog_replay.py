@@ -291,6 +291,14 @@ def test_each_problem_of_the_archive_has_an_action(status: ArchiveStatus, subjec
     assert action in found[subject][1]
 
 
+def test_a_failed_upload_is_a_problem_only_once_a_segment_is_overdue() -> None:
+    failed, spool = "its binlog cannot be uploaded (InternalError)", [*cut(1, 0, 1, 9)]  # the oldest is of AT + 15
+    assert archive.is_retrying(failed, spool, AT + 15 + 180)
+    assert not archive.is_retrying(failed, spool, AT + 15 + 181)
+    assert not archive.is_retrying(failed, [], AT)
+    assert not archive.is_retrying("its binlog cannot be read (disk full)", spool, AT + 15)
+
+
 def test_an_unreachable_member_is_not_said_to_have_stopped_archiving() -> None:
     status = ArchiveStatus((Window(0, AT),), AT, {"db": Unknown("ssh: connection lost")})
     fact, _ = archive.find_problems(PLATFORM, status, AT)["db"]
