@@ -54,6 +54,18 @@ function picture(\WC_Product $product): string
 add_filter('woocommerce_product_get_image', static fn(string $html, \WC_Product $product): string =>
     ($url = picture($product)) ? '<img src="' . esc_url($url) . '" alt="" width="300" height="360">' : $html, 10, 2);
 
+// A product's page and the image block ask for a placeholder instead.
+function find_current_picture(): string
+{
+    $product = wc_get_product(get_the_ID());
+    return $product ? picture($product) : '';
+}
+
+add_filter('woocommerce_placeholder_img_src', static fn(string $url): string => find_current_picture() ?: $url);
+
+add_filter('woocommerce_placeholder_img', static fn(string $html): string =>
+    ($url = find_current_picture()) ? '<img src="' . esc_url($url) . '" alt="" width="300" height="360">' : $html);
+
 add_filter('woocommerce_store_api_cart_item_images', static fn(array $images, array $item): array =>
     ($url = picture($item['data'])) ? [(object) ['id' => 0, 'src' => $url, 'thumbnail' => $url, 'srcset' => '', 'sizes' => '',
         'thumbnail_srcset' => '', 'thumbnail_sizes' => '', 'name' => '', 'alt' => '']] : $images, 10, 2);
