@@ -15,7 +15,7 @@ unexport PYTHONDONTWRITEBYTECODE
 help: ## this list
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):[^#]*## /\1\t/' | expand -t 18
 
-demo: ## build a shop in the lab and scale it for an event (without root, the VMs are simulated)
+demo: ## build a shop in the lab and scale it for an event: make demo [WOOCOMMERCE=FOLDER] [EVERYTHING=1]
 	@resources/demo.sh
 
 # Lab tests mostly wait, so they run in parallel with the other parts. All parts run, even if one fails.
@@ -144,10 +144,15 @@ venv: packages
 venv-dev: packages-dev
 	@sh resources/bootstrap/venv.sh
 
-package: venv-dev ## the wheel, with all resources, and the PayU plugin for any WooCommerce shop
-	.venv/bin/uv build --wheel --quiet
-	.venv/bin/python -m zipfile -c dist/thems-payu.zip resources/wordpress/plugins/thems-payu
-	@ls dist
+DIST ?= dist
+package: venv-dev ## the wheel, with all resources and its pinned requirements, and the PayU plugin for any WooCommerce shop
+	.venv/bin/uv build --wheel --quiet --out-dir $(DIST)
+	.venv/bin/uv export --quiet --frozen --no-dev --no-emit-project --no-header --output-file $(DIST)/requirements.txt
+	.venv/bin/python -m zipfile -c $(DIST)/thems-payu.zip resources/wordpress/plugins/thems-payu
+	@ls $(DIST)
+
+release: venv-dev ## build the packages and tag them; refuses unless make test-all has passed on this code
+	@.venv/bin/python -m tests.support.release
 
 pot: ## regenerate the PayU plugin's template for translators (needs gettext)
 	cd resources/wordpress/plugins/thems-payu && xgettext --from-code=UTF-8 --no-wrap --no-location --foreign-user \
@@ -157,4 +162,4 @@ clean: ## take the lab down and remove all build output
 	-.venv/bin/thems-jobs lab down --purge
 	rm -rf .venv .cache .reports dist .mypy_cache .ruff_cache .pytest_cache .hypothesis
 
-.PHONY: help demo test check check-php docs generate golden test-fast test-integration test-python313 test-phpunit test-payu test-groovy test-simulation test-lab test-all test-percona test-proxysql test-jenkins test-s3 simulate bench packages packages-dev packages-bench venv venv-dev package pot clean
+.PHONY: help demo test check check-php docs generate golden test-fast test-integration test-python313 test-phpunit test-payu test-groovy test-simulation test-lab test-all test-percona test-proxysql test-jenkins test-s3 simulate bench packages packages-dev packages-bench venv venv-dev package release pot clean

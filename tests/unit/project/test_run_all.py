@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 from dataclasses import dataclass
+from importlib.metadata import version
 from pathlib import Path
 
 import pytest
@@ -19,7 +20,7 @@ from tests.support.sandbox import CHECKOUT
 from tests.support.shards import EXTERNAL, SPLITS, list_shards
 from tests.support.waiting import eventually
 
-SUPPORT = ("__init__", "markdown", "results", "run_all", "sandbox", "shards", "woocommerce")
+SUPPORT = ("__init__", "markdown", "release", "results", "run_all", "sandbox", "shards", "woocommerce")
 COPIED = (".gitignore", "pyproject.toml", "tests/__init__.py", "tests/conftest.py")
 PASSES = "def test_it(): pass"
 WAITS_ONCE = """import pathlib, time
@@ -95,6 +96,33 @@ def test_every_test_file_is_in_a_shard() -> None:
     assert {tests / path for path in SPLITS} <= paths
     left = [file for file in tests.rglob("test_*.py") if paths.isdisjoint({file, *file.parents})]
     assert {file.parent.name for file in left} == set(EXTERNAL)
+
+
+def test_a_release_needs_a_complete_green_run_on_its_own_code(project: Project) -> None:
+    def release(code: int) -> str:
+        author = {"GIT_COMMITTER_NAME": "a", "GIT_COMMITTER_EMAIL": "a@example.com"}
+        done = subprocess.run(
+            [sys.executable, "-m", "tests.support.release"], cwd=project.folder, env=os.environ | author,
+            capture_output=True, text=True, check=False,
+        )  # fmt: skip
+        assert done.returncode == code, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    (project.folder / "Makefile").write_text("package:\n\tmv .cache/buildable .cache/built\n")
+    (project.folder / "CHANGELOG.md").write_text(f"## {version('thems-jobs')}\n")
+    project.commit(a=PASSES)
+    assert "1 of 1 shards have no result" in release(2)
+    project.run(0)
+    assert "uncommitted" in release(2)
+    project.commit(a=f"{PASSES} # changed")
+    assert "on other code" in release(2)
+    project.run(0)
+    project.commit()
+    assert "nothing was tagged" in release(1)
+    (project.folder / ".cache" / "buildable").touch()
+    assert "is tagged" in release(0)
+    assert (project.folder / ".cache" / "built").exists()
+    assert f"The tag v{version('thems-jobs')} exists" in release(2)
 
 
 def test_a_stopped_run_cleans_up_and_continues_with_the_same_shard(project: Project) -> None:
