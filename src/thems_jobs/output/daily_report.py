@@ -284,7 +284,7 @@ def describe_web_usage(day: Day, platform: Platform) -> str:
 def describe_other_usage(day: Day, platform: Platform) -> str:
     """Return sentences on the peak load of the load balancers, the database and its proxies; "" without data.
 
-    In these tiers one VM does all the work and the others are on standby, so adding VMs does not add speed.
+    In these tiers one VM takes all requests, or all writes. So the busiest VM counts, and the advice is a larger one.
     """
     cluster = platform.database.cluster if platform.database else None
     names = {cluster.tier: "the database", cluster.proxy_tier: "the database proxies"} if cluster else {}
@@ -293,11 +293,6 @@ def describe_other_usage(day: Day, platform: Platform) -> str:
     most = {names[tier]: max(percents) for tier, percents in busy.items() if percents}
     sentences = [f"Peak load: {', '.join(f'{name} {percent} %' for name, percent in most.items())}."] if most else []
     sentences += [f"Larger servers were needed for {name}." for name, percent in most.items() if is_saturated(percent)]
-    available, minimum = (len(busy[cluster.tier]), platform.tiers[cluster.tier].minimum) if cluster else (0, 0)
-    if available > minimum:
-        sentences.append(
-            f"{minimum} of {available} database servers would have been enough: only one is active at a time."
-        )
     return " ".join(sentences)
 
 

@@ -311,7 +311,6 @@ def test_an_event_has_its_own_report_which_is_emailed_to_the_owner(
         "Peak load: the database 34 %, the load balancers 81 %. Larger servers were needed for the load balancers."
         in shown["used"]
     )
-    assert "3 of 4 database servers would have been enough" in shown["used"]
     assert [bar.name for bar in shown["wanted"]] == ["Linen <b>dress</b>"]
     logs = platform.logs
     assert logs

@@ -28,6 +28,7 @@ from thems_jobs.output.daily_report import (
     build_context,
     build_machines_chart,
     build_scale,
+    describe_other_usage,
     describe_outage,
     describe_web_usage,
     format_comparison,
@@ -50,6 +51,12 @@ TUESDAY = compute_day_range(date(2026, 12, 22), ZONE)
 )  # fmt: skip
 def test_a_number_is_compared_in_words(now: int, before: int, said: str) -> None:
     assert format_comparison(now, before, "on Monday") == said
+
+
+def test_further_database_nodes_are_not_called_needless() -> None:
+    """They take reads, or were temporary VMs."""
+    day = Day(TUESDAY, Traffic(), busy={f"shop-db-{number}": 60 for number in range(1, 6)})
+    assert describe_other_usage(day, PLATFORM) == "Peak load: the database 60 %."
 
 
 @pytest.mark.parametrize(
