@@ -110,6 +110,12 @@ def compute_capacity(platform: Platform, stages: Sequence[Stage], limits: Limits
     return Capacity(int(at), round(orders, 4), tiers)
 
 
+def is_extrapolated(role: str, stages: Sequence[Stage], limits: Limits) -> bool:
+    """Return whether the capacity of this role's VM is calculated from its CPU use: the other one gave out first."""
+    bad = _find_bounds(stages, limits)[1]
+    return (role == "web") == (bad is not None and _is_database_bound(bad))
+
+
 def _is_database_bound(stage: Stage) -> bool:
     return stage.database_cpu > max(TARGET_UTILIZATION, stage.web_cpu)
 

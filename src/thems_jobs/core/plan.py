@@ -72,7 +72,7 @@ class Action(StrEnum):
     FORBID_BOOTSTRAP = "forbid-bootstrap", ActionInfo("join", "preventing a second bootstrap", assumed_s=3)
     BACKUP = "backup", ActionInfo("copy", "backing up", assumed_s=60, needs_no_approval=True)
     VERIFY_BACKUP = "verify-backup", ActionInfo("copy", "verifying the backup", assumed_s=60)
-    LOAD_TEST = "load-test", ActionInfo("compare", "ramping up shoppers", assumed_s=720)
+    LOAD_TEST = "load-test", ActionInfo("compare", "ramping up shoppers", assumed_s=720, note_is_approved=True)
     LOAD_STAGING = "load-staging", ActionInfo("copy", "loading anonymized data", "has anonymized data", assumed_s=60)
     DEPLOY_STAGING = "deploy-staging", ActionInfo(
         "configure", "deploying the branch", "has the branch", assumed_s=30, note_is_approved=True)  # fmt: skip

@@ -64,8 +64,11 @@ def validate(platform: Platform) -> list[str]:
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
-    """Plan the remaining steps. The approver is told which scenario will run."""
+    """Plan the remaining steps. The approval covers the scenario's file name and the length of a stage."""
     found, scenario = planner.plan(platform, parameters.since, facts), parameters.scenario
+    note = f"{scenario.path.name if scenario else 'the default scenario'}, {parameters.stage_s:g} s a stage"
+    steps = (replace(step, note=note) if step.action is Action.LOAD_TEST else step for step in found.steps)
+    found = replace(found, steps=tuple(steps))
     return replace(found, notes=(*found.notes, f"It runs {scenario.path}")) if scenario and found.notes else found
 
 
@@ -146,7 +149,8 @@ def add_result(
     platform: Platform, parameters: Parameters, stages: Sequence[Stage], _clients: Clients, outcome: Outcome
 ) -> Outcome:
     """Add the stages and what follows from them to the outcome. A run that has yielded without a result is degraded."""
-    capacity = load_test.compute_capacity(platform, stages, parameters.limits, outcome.ended_at)
+    limits = parameters.limits
+    capacity = load_test.compute_capacity(platform, stages, limits, outcome.ended_at)
     if capacity is None or not any(one.action is Action.LOAD_TEST and one.outcome == "ok" for one in outcome.steps):
         if outcome.exit is not ExitCode.OK:
             left = " and ".join(row.name for row in outcome.after if row.phase == TEMPORARY)
@@ -157,7 +161,8 @@ def add_result(
         return replace(outcome, exit=ExitCode.DEGRADED, message=message, next=outcome.command)
     each = [
         f"One {shoppers.NOUNS[platform.tiers[name].role]} handles {format_count(own.shoppers, 'shopper')}"
-        + (f" and {own.shoppers * capacity.orders:,.1f} orders a minute." if capacity.orders else ".")
+        + (f" and {own.shoppers * capacity.orders:,.1f} orders a minute" if capacity.orders else "")
+        + (" (extrapolated)." if load_test.is_extrapolated(platform.tiers[name].role, stages, limits) else ".")
         for name, own in capacity.tiers.items()
     ]
     most, limit = shoppers.find_limit(platform, capacity)

@@ -1,6 +1,7 @@
 """The ramp of a load test, its result, and the VMs that `scale --shoppers` derives from that."""
 
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -10,6 +11,7 @@ from tests.support.fact_builders import seeing
 from tests.support.sample_database_tier import PLATFORM, facts_with_databases, saved
 from tests.support.sample_platforms import AT
 from thems_jobs.cli.parameters import ScaleOptions, read_scale
+from thems_jobs.clients.locust import Scenario
 from thems_jobs.core import load_test, record
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.load_test import Limits, Result, Stage
@@ -78,6 +80,25 @@ def test_it_runs_on_temporary_vms_until_the_record_has_a_new_result() -> None:
     assert (actions.count(Action.CLONE), actions.count(Action.DESTROY), actions.count(Action.LOAD_TEST)) == (2, 2, 1)
     assert not {Action.JOIN, Action.ADD_BACKEND} & {*actions}
     assert not planner.plan(PLATFORM, CAPACITY.at, facts).steps
+
+
+def test_an_approval_covers_the_scenario_and_the_length_of_a_stage() -> None:
+    def compute_digest(path: str, stage_s: int) -> str:
+        facts = seeing(FACTS, backup=saved(900), record=Record(delivered=ReleaseState("a" * 64)))
+        scenario = Scenario(Path(path), ()) if path else None
+        return job.plan(PLATFORM, job.Parameters(scenario, LIMITS, stage_s, AT), facts).digest
+
+    assert len({compute_digest(*asked) for asked in (("", 90), ("", 1800), ("/a/x.py", 90), ("/a/y.py", 90))}) == 4
+    assert compute_digest("/agent-1/x.py", 90) == compute_digest("/agent-2/x.py", 90)
+
+
+@pytest.mark.parametrize(("web", "database", "marked"), [(200, 1000, "database node"), (1000, 200, "web server")])
+def test_the_result_says_which_figure_is_extrapolated(web: int, database: int, marked: str) -> None:
+    done = sample_outcomes.done()
+    done = replace(done, steps=(replace(done.steps[0], action=Action.LOAD_TEST, outcome="ok"),))
+    unused: Any = None
+    said = job.add_result(PLATFORM, job.Parameters(None, LIMITS, 90, AT), ramp(web, database), unused, done).message
+    assert [one.partition(" handles")[0] for one in said.split("One ") if "(extrapolated)." in one] == [marked]
 
 
 @pytest.mark.parametrize(
