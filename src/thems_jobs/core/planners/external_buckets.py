@@ -40,6 +40,11 @@ def add_bucket_steps(declared: Mapping[str, BucketConfig], facts: Facts, plan: P
     warnings = [f"{seen.problem} Fix that, and run again: thems-jobs provision"] if seen.problem else []
     for name, state in seen.states.items():
         bucket, target = declared[name], SCHEME + name
+        if state and state.lock_days and bucket.object_lock_days is None:
+            warnings.append(
+                f"{target} locks new objects for {state.lock_days} d, but has no object_lock_days. "
+                "Set that key, or remove the bucket's default retention at the S3 service."
+            )
         if state and bucket.object_lock_days is not None and not state.is_lockable:
             warnings.append(f"{target} was skipped: Object Lock cannot be added to it. Declare a new bucket.")
         elif reasons := "; ".join(list_differences(bucket, state or BucketState())) or ("" if state else "private"):
