@@ -73,6 +73,7 @@ def _check_cluster(
     else:
         yield _report_skipped("The images, the templates and the free capacity were not checked")
     yield from machines.check_vms(view)
+    yield from machines.check_database_memory(platform)
     if has_key:
         yield from services.check_over_ssh(view, base, clients)
     else:

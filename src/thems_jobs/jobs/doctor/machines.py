@@ -5,10 +5,10 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 
-from thems_jobs.clients.proxmox import VmRow
+from thems_jobs.clients.proxmox import VmConfig, VmRow
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.core.checks import Check, report_next_step, report_unknown, run_guarded
-from thems_jobs.core.facts import Facts, Machine, UnmanagedVm
+from thems_jobs.core.facts import Facts, Machine, Phase, UnmanagedVm
 from thems_jobs.core.humanize import format_count, format_mib
 from thems_jobs.core.machines.drift import find_drift, find_original
 from thems_jobs.core.machines.identity import (
@@ -28,13 +28,15 @@ from thems_jobs.core.machines.sizing import check_totals, compute_totals
 from thems_jobs.core.machines.template import describe_image_remedy
 from thems_jobs.core.record import Record
 from thems_jobs.core.roles.registry import compute_tier_usages
-from thems_jobs.core.schema.platform import Tier, list_addresses, list_vips
+from thems_jobs.core.schema.platform import Platform, Reach, Tier, list_addresses, list_vips
 from thems_jobs.jobs.doctor.cluster import EXPLAIN_NODE, View
 from thems_jobs.ops.clients import Clients
-from thems_jobs.ops.inventory.addresses import find_build_address, find_declared_addresses
+from thems_jobs.ops.inventory.addresses import find_build_address, find_declared_addresses, get_configured_address
 from thems_jobs.ops.inventory.ownership import add_backup_jobs, classify_vms, is_stopped_clone
 from thems_jobs.ops.inventory.storages import list_unreported
 from thems_jobs.ops.inventory.templates import find_image_nodes, find_images, list_template_stamp_warnings
+
+MIN_DATABASE_MIB = 1024  # with 512, a node was OOM-killed
 
 
 def check_templates(view: View) -> Iterator[Check]:
@@ -126,6 +128,17 @@ def check_vms(view: View) -> Iterator[Check]:
         yield Check("VMs", True, "Each tier has its baseline. For their health, see: thems-jobs status.", required)
 
 
+def check_database_memory(platform: Platform) -> Iterator[Check]:
+    """Warn of database nodes that the OOM killer would end. A lab's hold too little data for that."""
+    if platform.reach != Reach() or (platform.preset and platform.preset.size == "lab"):
+        return
+    for name, tier in platform.tiers.items():
+        if tier.role == "database" and tier.memory_mib < MIN_DATABASE_MIB:
+            measured = f"Tier {name} has {tier.memory_mib} MiB. With a full buffer pool, MariaDB may be OOM-killed."
+            remedy = f"Raise tiers.{name}.memory_mib, and replace its VMs: see docs/how-to/replace-a-vm.md."
+            yield Check("database memory", False, measured, f"at least {MIN_DATABASE_MIB} MiB", remedy, needed=False)
+
+
 def check_unmanaged_vms(view: View) -> Iterator[Check]:
     """Check that no unmanaged VM or container uses the platform's VMIDs or names, and that all its VMs are declared.
 
@@ -134,7 +147,8 @@ def check_unmanaged_vms(view: View) -> Iterator[Check]:
     """
     unmanaged = [vm for vm in view.resources.vms if _is_unmanaged(view, vm)]
     half_cloned = [vm for vm in unmanaged if _is_half_cloned(view, vm)]
-    machines, unstamped = _classify_vms(view)
+    configs = _fetch_configs(view)
+    machines, unstamped, _ = classify_vms(view.platform, Record(), configs)
     in_the_way: list[VmRow | UnmanagedVm] = [vm for vm in unmanaged if vm not in half_cloned]
     in_the_way += [vm for vm in unstamped if not vm.remedy]
     named = ", ".join(f"{vm.vmid} ({vm.name or 'no name'}, pool {vm.pool or 'none'})" for vm in in_the_way)
@@ -154,6 +168,7 @@ def check_unmanaged_vms(view: View) -> Iterator[Check]:
         remedy = f"As root, on the node of each: {'; '.join(format_destroy_command(vm.vmid) for vm in dead)}"
         yield Check("failed clones", False, measured, "none: they cannot resume", remedy, needed=False)
     yield from _check_clones(view)
+    yield from check_moved_vms(machines, configs)
     yield from _check_drift(view, machines)
     yield from run_guarded("additions to VMs", lambda: _check_additions(view, machines), needed=False)
 
@@ -175,6 +190,19 @@ def _check_clones(view: View) -> Iterator[Check]:
             yield Check(f"clone {vm.vmid}", False, measured, "no second user", "Disconnect its NIC.", needed=False)
 
 
+def check_moved_vms(managed: Mapping[str, Machine], configs: Mapping[VmRow, VmConfig | None]) -> Iterator[Check]:
+    """Warn of serving VMs with another IP address than the platform file gives them. The jobs would see them down."""
+    found = {row.vmid: get_configured_address(config) for row, config in configs.items() if config}
+    moved = [
+        f"{vm.name} has {found[vm.vmid]} instead of {vm.address}"
+        for vm in managed.values()
+        if vm.phase is Phase.SERVING and found[vm.vmid] not in ("", vm.address)
+    ]
+    if moved:
+        remedy = "VMs keep their IP addresses. If you have changed the start of network.addresses, change it back."
+        yield Check("VM addresses", False, f"{'; '.join(moved)}.", "those of the platform file", remedy, needed=False)
+
+
 def _check_drift(view: View, managed: Mapping[str, Machine]) -> Iterator[Check]:
     """Warn of the placement and the settings that `status` reports as drift."""
     facts = Facts(0.0, Record(), machines=managed)
@@ -192,11 +220,10 @@ def _check_additions(view: View, managed: Mapping[str, Machine]) -> Iterator[Che
         yield Check("additions to VMs", False, measured, "none that matter", remedy, needed=False)
 
 
-def _classify_vms(view: View) -> tuple[dict[str, Machine], list[UnmanagedVm]]:
-    """Return the VMs with the platform's pool and names: the managed ones, and those without a valid stamp."""
+def _fetch_configs(view: View) -> dict[VmRow, VmConfig | None]:
+    """Return the configurations of the VMs with the platform's pool and names; None for one that is gone."""
     rows = [vm for vm in (*view.list_vms(), *view.list_vms(idle=True)) if vm.kind == "qemu" and not vm.template]
-    configs = {vm: view.proxmox.fetch_config(vm.node, vm.vmid) for vm in rows}
-    return classify_vms(view.platform, Record(), configs)[:2]
+    return {vm: view.proxmox.fetch_config(vm.node, vm.vmid) for vm in rows}
 
 
 def _is_half_cloned(view: View, vm: VmRow) -> bool:

@@ -112,7 +112,7 @@ def _check_login(ssh: Ssh, addresses: list[str]) -> Check:
         return Check(name, False, found, "the host keys that the VMs had on their first day", remedy)
     if there:
         return Check(name, True, f"The control node logged in to {there}.", required)
-    remedy = "Check the route from the control node to the VMs, and: thems-jobs status."
+    remedy = "Check firewall.control_networks, the route from the control node to the VMs, and: thems-jobs status."
     return report_unknown(name, "None of the VMs that were tried responds on the SSH port.", required, remedy)
 
 
