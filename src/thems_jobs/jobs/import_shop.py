@@ -28,7 +28,7 @@ from thems_jobs.jobs.purge import clear_caches
 from thems_jobs.ops.clients import Clients, build_job, require_database_clients
 from thems_jobs.ops.importing import uploads
 from thems_jobs.ops.importing.checkpoints import Checkpoints
-from thems_jobs.ops.importing.code import fetch_versions, list_uncopied_code
+from thems_jobs.ops.importing.code import fetch_versions, has_other_salts, list_uncopied_code
 from thems_jobs.ops.importing.load import load_dump
 from thems_jobs.ops.importing.source import Source, survey_server
 from thems_jobs.ops.importing.staging import compare_shops
@@ -309,6 +309,8 @@ def _build_goal(platform: Platform, parameters: Parameters, clients: Clients) ->
     old, versions = source.old, fetch_versions(source.files, source.old)
     refusals = planner.check_manifest(release.site, release.new, old.prefix, versions)
     uncopied = list_uncopied_code(source.files, old, versions, release.site, Path(platform.shop.manifest).parent)
+    if has_other_salts(old, release.site, platform.shop.key_file):
+        uncopied.insert(0, "the salts in wp-config.php")
     goal = replace(goal, url=old.urls[0], refusals=refusals, uncopied=tuple(uncopied))
     return replace(goal, server=source.server.address) if source.server else replace(goal, dump=source.compute_digest())
 

@@ -9,8 +9,10 @@ from thems_jobs.clients.old_shop import Files
 from thems_jobs.clients.releases import Content, describe_component, read_folder, read_zip
 from thems_jobs.clients.releases.components import EXCLUDED_NAMES
 from thems_jobs.clients.wordpress_org import WordPressOrg
+from thems_jobs.config.site_file import locate_secret, read_secret
 from thems_jobs.core.importing.assessment import Code, Component
 from thems_jobs.core.importing.old_shop import File, OldShop
+from thems_jobs.core.importing.wp_config import sort_constants
 from thems_jobs.core.shop import extras
 from thems_jobs.core.shop.manifest import CORE, SLUG, Manifest
 from thems_jobs.errors import Refused, StepFailed, Unreachable, UsageError
@@ -74,6 +76,14 @@ def list_uncopied_code(files: Files, old: OldShop, active: Collection[str], site
         if b"".join(pieces) != (copies[path].read_bytes() if copies[path].is_file() else None):
             found.append(path.removeprefix(CONTENT))
     return [*dict.fromkeys(found)]
+
+
+def has_other_salts(old: OldShop, site: Manifest, key_file: str) -> bool:
+    """Return whether the site manifest lacks a key or salt of the old shop. Raise UsageError if one is unreadable."""
+    secrets = sort_constants(old.config, old.root).secret if old.config else {}
+    files = extras.list_secret_files(site.constants)
+    kept = {**site.constants, **{name: read_secret(locate_secret(path, key_file)) for name, path in files.items()}}
+    return any(kept.get(name) != secrets[name] for name in extras.KEYS if name in secrets)
 
 
 def _read_version(key: str, content: Content) -> str:
