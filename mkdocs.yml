@@ -66,6 +66,7 @@ nav:
       - how-to/monitoring.md
       - how-to/logs.md
   - Reference:
+      - reference/known-limitations.md
       - reference/configuration.md
       - reference/cli.md
       - reference/exit-codes.md
