@@ -29,7 +29,10 @@ def compare_shops(staging: StagingEnvironment, release: str, old_url: str, accep
         pairs = staging.compare(session, after)
     screenshots = tuple(one if one.page in before else ScreenshotPair(one.page, "", one.after, 0.0) for one in pairs)
     warnings = (*([] if before else [NO_OLD_PAGES.format(old_url)]), *_warn_faults(before, after))
-    regression = None if accept_visual_changes else release_test.find_visual_regression(staging.before, screenshots)
+    if accept_visual_changes:
+        accepted = release_test.describe_accepted_changes(staging.before, screenshots)
+        return StepResult(message=accepted, screenshots=screenshots, warnings=warnings)
+    regression = release_test.find_visual_regression(staging.before, screenshots)
     return StepResult(regression, screenshots=screenshots, warnings=warnings)
 
 

@@ -170,11 +170,11 @@ def run_staging_test(staging: StagingEnvironment, current: str, new: str, accept
     change = guard_by_lease(
         staging.facts, lambda r: replace(r, delivered=deploy.mark_tested(r.delivered, new, locks_s))
     )
-    words = [NO_BROWSER] if session is None else []
+    words = [NO_BROWSER if session is None else describe_accepted_changes(staging.before, screenshots)]
     words += [LOCKS.format(locks_s)] if locks_s > NOTICED_S else []
     words += [] if staging.can_inspect else [OLD_TEMPLATE]
     record = staging.clients.proxmox.change_record(change)
-    return StepResult(record=record, message=" ".join(words), screenshots=screenshots, warnings=warnings)
+    return StepResult(record=record, message=" ".join(words).strip(), screenshots=screenshots, warnings=warnings)
 
 
 def warn_failed_orders(pages: Pages) -> list[str]:
@@ -230,22 +230,33 @@ def _find_failure(staging: StagingEnvironment, after: Pages) -> ThemsError | Non
 
 
 def find_visual_regression(before: Pages, screenshots: Sequence[ScreenshotPair]) -> ThemsError | None:
-    """Return the error for the page that differs most, if it is over the limit, or None.
-
-    A page or an order that failed with the current release is no baseline: an update that repairs it must pass.
-    """
-    sound = [
-        one for one in screenshots
-        if not any(fault.startswith((browser.NO_ORDER, f"{one.page} returns")) for fault in before[one.page].faults)
-    ]  # fmt: skip
-    worst = max(sound, key=lambda one: one.differs_ratio, default=None)
-    if worst is None or worst.differs_ratio <= MAX_DIFF_RATIO:
+    """Return the error for the pages that differ by more than the limit, or None."""
+    if not (changed := _describe_changed_pages(before, screenshots)):
         return None
     return StepFailed(
-        f"the screenshot of {worst.page}", f"{worst.differs_ratio * 100:.0f} % of its pixels differ.",
+        "the screenshots", f"too many pixels differ: {changed}.",
         "Compare the screenshots in the report. If they are right, add --accept-visual-changes.",
         "visual-regression",
     )  # fmt: skip
+
+
+def describe_accepted_changes(before: Pages, screenshots: Sequence[ScreenshotPair]) -> str:
+    """Return a sentence on the pages that pass only with --accept-visual-changes; "" if there are none."""
+    changed = _describe_changed_pages(before, screenshots)
+    return changed and f"Visual changes were accepted: {changed}."
+
+
+def _describe_changed_pages(before: Pages, screenshots: Sequence[ScreenshotPair]) -> str:
+    """Return the pages over the limit, the most changed first, as in "50 % of /, 20 % of /cart/"; "" if none is.
+
+    A page or an order that failed with the current release is no baseline: an update that repairs it must pass.
+    """
+    changed = [
+        one for one in screenshots if one.differs_ratio > MAX_DIFF_RATIO
+        and not any(fault.startswith((browser.NO_ORDER, f"{one.page} returns")) for fault in before[one.page].faults)
+    ]  # fmt: skip
+    changed.sort(key=lambda one: -one.differs_ratio)
+    return ", ".join(f"{one.differs_ratio * 100:.0f} % of {one.page}" for one in changed)
 
 
 def list_new_faults(before: Pages, after: Pages) -> list[str]:

@@ -6,6 +6,7 @@ from thems_jobs.core.shop.inspection import warn_bypass_cookies
 from thems_jobs.ops.shop.staging import (
     CHECKOUT,
     PAYMENT,
+    describe_accepted_changes,
     find_visual_regression,
     is_bypass_cookie,
     list_new_faults,
@@ -18,7 +19,15 @@ def test_a_page_or_an_order_that_the_update_repairs_is_no_visual_regression() ->
     before = {page: PageCapture(b"", frozenset({fault})) for page, fault in faults.items()}
     changed = [ScreenshotPair(page, "", "", 0.5) for page in before]
     assert find_visual_regression(before, changed[:2]) is None
-    assert "the screenshot of /: 50 % of its pixels differ" in str(find_visual_regression(before, changed))
+    assert "too many pixels differ: 50 % of /." in str(find_visual_regression(before, changed))
+
+
+def test_every_page_over_the_limit_is_named_whether_it_is_refused_or_accepted() -> None:
+    pairs = [ScreenshotPair(page, "", "", ratio) for page, ratio in (("/", 0.1), ("/cart/", 0.2), ("/hats/", 0.5))]
+    before = {one.page: PageCapture(b"", frozenset()) for one in pairs}
+    assert "differ: 50 % of /hats/, 20 % of /cart/." in str(find_visual_regression(before, pairs))
+    assert describe_accepted_changes(before, pairs) == "Visual changes were accepted: 50 % of /hats/, 20 % of /cart/."
+    assert not describe_accepted_changes(before, pairs[:1])
 
 
 def test_a_missing_upload_is_not_the_fault_of_a_release() -> None:
