@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import re
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -11,7 +12,7 @@ import pytest
 from playwright.sync_api import Browser, Page, Route, sync_playwright
 
 from tests.support import sample_outcomes
-from thems_jobs.core.outcome import ExitCode, Outcome
+from thems_jobs.core.outcome import ExitCode, Outcome, ScreenshotPair
 from thems_jobs.core.plan import Action, Plan
 from thems_jobs.output import report
 
@@ -140,6 +141,26 @@ def test_served_and_failed_requests_are_shown(opened: Open) -> None:
     assert "9,407" in text
     assert "3 failed" in text
     assert "not comparable" in opened(replace(sample_outcomes.done(), served=None)).locator("main").inner_text()
+
+
+def test_a_run_without_steps_counts_no_requests() -> None:
+    assert "Requests served" not in report.render_html(replace(sample_outcomes.done(), steps=()))
+
+
+def test_fewer_steps_than_planned_are_explained() -> None:
+    done = sample_outcomes.done()
+    assert "The plan has" not in report.render_html(done)
+    assert f"The plan has {len(done.steps)}." in report.render_html(replace(done, steps=done.steps[1:]))
+
+
+def test_screenshots_have_captions_and_the_message_of_their_step() -> None:
+    done = sample_outcomes.done()
+    pairs = (ScreenshotPair("/", "a.jpeg", "b.jpeg", 0.5), ScreenshotPair("an order", "", "c.jpeg", 0))
+    html = report.render_html(replace(done, steps=(replace(done.steps[0], screenshots=pairs, message="Accepted."),)))
+    assert re.findall(r'<figcaption class="note">(\w+)<.*\n.*src="(\w)', html) == [
+        ("Before", "a"), ("After", "b"), ("After", "c"),
+    ]  # fmt: skip
+    assert "<p>Accepted.</p>" in html
 
 
 def test_the_canary_is_drawn_beside_the_others(opened: Open) -> None:
