@@ -12,7 +12,7 @@ from thems_jobs.core.schema.platform import Platform
 
 FIRST_PER_CORE = 8  # shoppers in the first stage, for each core of a web server
 PRECISION = 0.1  # the ramp ends when the last good stage is this close to the first bad one
-MAX_STAGES = 14
+USUAL_STAGES, MAX_STAGES = 8, 14
 MIN_REQUESTS = 100  # in a stage; with fewer, a handful of them decides its p95
 # Work that every node of a cluster repeats. With page views alone, 3 nodes served 2.6 times as many as one, and 5 nodes
 # 4.0 times; see docs/how-to/scale-the-database.md.
@@ -150,6 +150,13 @@ def describe_end(stages: Sequence[Stage], limits: Limits) -> str:
         )
     first = "database node" if _is_database_bound(bad) else "web server"
     return f"With one VM of each, the {first} gave out first: with {bad.shoppers:,} shoppers, {symptom}."
+
+
+def suggest_remedy(stage: Stage, limits: Limits) -> str:
+    """Return what to do if not even this stage, the smallest, has passed."""
+    if not stage.requests:
+        return "No request has ended in it: raise --stage-seconds."
+    return "Fix the errors." if stage.error_ratio > limits.error_ratio else "Find what is slow, or raise --max-p95."
 
 
 def list_doubts(stages: Sequence[Stage], limits: Limits) -> list[str]:

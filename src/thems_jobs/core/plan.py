@@ -207,6 +207,7 @@ class Step:
     slot: str = ""  # concurrency group; Plan.slots has its limit
     batch: str = ""  # steps with the same batch are performed together, in one call
     note: str = ""
+    assumed_s: float = 0.0  # set if its duration depends on an option, so that earlier runs do not predict it
 
     @property
     def key(self) -> str:
@@ -371,7 +372,7 @@ def add_predecessors(step: Step, after: frozenset[str]) -> Step:
     """Return `step` with `after` added to its predecessors. This avoids `replace`, which is slow for long plans."""
     if step.after:
         after = step.after | after
-    return Step(step.action, step.target, after, step.wait, step.node, step.slot, step.batch, step.note)
+    return Step(step.action, step.target, after, step.wait, step.node, step.slot, step.batch, step.note, step.assumed_s)
 
 
 def merge_fragments(parts: Sequence[PlanFragment]) -> PlanFragment:
@@ -442,6 +443,8 @@ def estimate_step_s(step: Step, measured: Mapping[str, float]) -> tuple[float, b
     """Return the step's expected seconds, and whether they are assumed. `measured` maps actions to seconds."""
     if step.wait and step.wait.lasts_s:
         return step.wait.lasts_s, False
+    if step.assumed_s:
+        return step.assumed_s, True
     if step.action in measured:
         return measured[step.action], False
     assumed_s = (step.wait.assumed_s if step.wait else None) or step.action.about.assumed_s

@@ -65,7 +65,7 @@ def validate(platform: Platform) -> list[str]:
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     """Plan the remaining steps. The approval covers the scenario's file name and the length of a stage."""
-    found, scenario = planner.plan(platform, parameters.since, facts), parameters.scenario
+    found, scenario = planner.plan(platform, parameters.since, facts, parameters.stage_s), parameters.scenario
     note = f"{scenario.path.name if scenario else 'the default scenario'}, {parameters.stage_s:g} s a stage"
     steps = (replace(step, note=note) if step.action is Action.LOAD_TEST else step for step in found.steps)
     found = replace(found, steps=tuple(steps))
@@ -112,7 +112,7 @@ class _LoadTest:
             return capacity
         example = f" ({last.errors[0]})" if (last := self.stages[-1]).errors else ""
         detail = f"no stage was within the limits. {load_test.describe_stage(last)}{example}."
-        raise StepFailed(web.name, detail, "Fix the errors, or raise --max-p95.", "load-test-failed")
+        raise StepFailed(web.name, detail, load_test.suggest_remedy(last, limits), "load-test-failed")
 
     def _run_stage(
         self, platform: Platform, clients: Clients, load: LoadGenerator, machines: Sequence[Machine], count: int

@@ -1,5 +1,6 @@
 """The ramp of a load test, its result, and the VMs that `scale --shoppers` derives from that."""
 
+import re
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,7 @@ from thems_jobs.core.plan import Action, Plan
 from thems_jobs.core.planners import load_test as planner
 from thems_jobs.core.record import Capacity, Record, ReleaseState, TierCapacity
 from thems_jobs.core.runs.events import Event
+from thems_jobs.core.runs.forecast import estimate_plan
 from thems_jobs.errors import UsageError
 from thems_jobs.jobs import load_test as job
 from thems_jobs.jobs import scale
@@ -193,3 +195,19 @@ def test_a_load_test_that_has_yielded_is_no_success() -> None:
     outcome = job.add_result(PLATFORM, job.Parameters(None, LIMITS, 90, AT), ramp(500, 900)[:2], unused, yielded)
     assert (outcome.exit, outcome.next, outcome.load_test) == (ExitCode.DEGRADED, "thems-jobs load-test", None)
     assert outcome.message == "The load test has no result. Yielded to autoscaler (scale)."
+
+
+def test_the_plan_names_the_staging_copy_and_its_estimate_follows_the_length_of_a_stage() -> None:
+    facts = seeing(FACTS, backup=saved(900), record=Record(delivered=ReleaseState("a" * 64)))
+    short, long = (job.plan(PLATFORM, job.Parameters(None, LIMITS, stage_s, AT), facts) for stage_s in (10, 100))
+    earlier = {"load-test": 500.0}
+    assert estimate_plan(long, earlier).seconds - estimate_plan(short, earlier).seconds == pytest.approx(8 * 90)
+    assert short.notes[0].startswith("A staging copy runs the live release")
+
+
+@pytest.mark.parametrize(
+    ("requests", "failed", "option"), [(20, 0, ["--max-p95"]), (20, 5, []), (0, 0, ["--stage-seconds"])]
+)
+def test_only_an_option_that_can_help_is_suggested(requests: int, failed: int, option: list[str]) -> None:
+    remedy = load_test.suggest_remedy(Stage(1, 60, requests, failed, 0, 9.0, 0.1), LIMITS)
+    assert re.findall(r"--[\w-]+", remedy) == option

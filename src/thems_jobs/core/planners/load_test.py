@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from thems_jobs.core.facts import Facts, Unknown
+from thems_jobs.core.load_test import USUAL_STAGES
 from thems_jobs.core.plan import Action, Plan, Refusal, Step
 from thems_jobs.core.planners.temporary_vms import plan_temporary_vms
 from thems_jobs.core.roles.database.backups import check_backup_storage
@@ -11,8 +12,11 @@ from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.schema.platform import Platform
 
 
-def plan(platform: Platform, since: float, facts: Facts) -> Plan:
-    """Return the remaining steps to a result from after `since` (Unix time). Raise ValueError without backups."""
+def plan(platform: Platform, since: float, facts: Facts, stage_s: float = 0.0) -> Plan:
+    """Return the remaining steps to a result from after `since` (Unix time). Raise ValueError without backups.
+
+    `stage_s` is the length of a stage, for the estimate; 0 if it is unknown.
+    """
     settings, newest, record = get_cluster_config(platform), facts.get(DatabaseFacts).backup, facts.known_record
     if settings is None or settings.backup is None:
         raise ValueError("a load test needs database.cluster.backup")
@@ -24,7 +28,8 @@ def plan(platform: Platform, since: float, facts: Facts) -> Plan:
         )
         found = "there is no backup of the shop"
         return Plan(refusals=(Refusal("backup-missing", str(settings.backup), found, "at least one", remedy),))
-    work = None if record.capacity and record.capacity.at >= int(since) else Step(Action.LOAD_TEST, "")
-    tiers = (settings.tier, platform.balancing.web_tier)
-    note = f"The live release runs with the backup {newest.name}. The shop gets no request, order or email"
-    return replace(plan_temporary_vms(platform, facts, tiers, work, "for the load test"), notes=(note,) if work else ())
+    is_measured = record.capacity and record.capacity.at >= int(since)
+    work = None if is_measured else Step(Action.LOAD_TEST, "", assumed_s=USUAL_STAGES * stage_s)
+    steps = plan_temporary_vms(platform, facts, (settings.tier, platform.balancing.web_tier), work, "for the load test")
+    note = f"A staging copy runs the live release with backup {newest.name}. The live shop gets no request"
+    return replace(steps, notes=(note,) if work else (), done="the capacity is measured")
