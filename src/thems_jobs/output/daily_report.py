@@ -50,6 +50,7 @@ COMMAND_LABELS = {
     "galera-recover": "Database restarted",
     "restore": "Database restored from a backup",
     "certificate": "Certificate renewed",
+    "load-test": "Load test",
 }
 AUTOSCALING_LABEL = "Servers scaled automatically"
 
@@ -435,7 +436,7 @@ def build_context(day: Day, earlier: Earlier, platform: Platform, details: str =
         "used": f"{describe_web_usage(day, platform)} {describe_other_usage(day, platform)}".strip(),
         "wanted": build_product_bars(day), "slow": build_bars(slow, format_seconds),
         "known": list_remarks(day, platform), "changes": list_changes(day, zone), "errors": build_bars(day.errors),
-        "details": details, "version": __version__,
+        "details": details, "zone": zone, "version": __version__,
     }  # fmt: skip
 
 

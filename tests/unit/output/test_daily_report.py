@@ -178,3 +178,12 @@ def test_an_outage_has_a_date_if_the_event_lasts_several_days() -> None:
     event = TimeRange(TUESDAY.end - 7200, TUESDAY.end + 3600)
     said = describe_outage(Outage(TUESDAY.end - 60, TUESDAY.end + 60, "buy"), event, ZONE)
     assert said == "From 22 December, 23:59 to 23 December, 0:01 (2 minutes), customers could not buy."
+
+
+def test_the_page_and_the_email_name_the_time_zone_and_a_successful_load_test() -> None:
+    tested = LoggedRun(TUESDAY.start, "load-test", "Done: the capacity is measured.")
+    work = tuple(map(PeakLoad, TUESDAY.columns))
+    shown = build_context(Day(TUESDAY, Traffic(), work=work, changes=(tested,)), {}, replace(PLATFORM, time_zone=ZONE))
+    for page in (render_html(shown), render_email(shown, "")):
+        assert "Time zone: Europe/Warsaw" in page
+        assert "the capacity is measured" in page
