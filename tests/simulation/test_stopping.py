@@ -157,6 +157,15 @@ def test_a_stop_is_prompt_and_starts_no_step_whichever_call_hangs(place: Place, 
     assert place.count("effect") == effects
 
 
+def test_a_step_that_a_stop_cancels_is_aborted_and_has_not_failed(place: Place) -> None:
+    place.steps, place.let_go = (Step(Action.BACKUP, "database"),), place.cancelled
+    place.hangs = lambda what: what == "effect"
+    stopping = place.stop_when(lambda: place.count("effect"))
+    outcome = place.run()
+    stopping.join()
+    assert [(step.outcome, step.detail) for step in outcome.steps] == [("aborted", "database: it was cancelled.")]
+
+
 def test_a_queued_step_is_not_started_after_a_stop(place: Place) -> None:
     place.clock, place.steps = SystemClock(workers=1), (FIRST, SECOND)
     place.hangs = lambda what: what == "effect"

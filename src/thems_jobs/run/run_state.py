@@ -155,7 +155,8 @@ class Run:
             for step in self.calls.pop(call):
                 done = call.result().get(step.key) or StepResult()
                 if not self._await_unlock(step, done):
-                    self.end(step, done, "aborted" if done.is_untried else "")
+                    is_cancelled = done.error is not None and self.clock.is_stopping()
+                    self.end(step, done, "aborted" if done.is_untried or is_cancelled else "")
                 self.warnings += [warning for warning in done.warnings if warning not in self.warnings]
                 results.append((step, done))
         return results
