@@ -66,6 +66,7 @@ def autoscale(
         problems = (*session.failures.values(), *filter(None, [autoscaler.problem]))
         code = ExitCode.ABORTED if clock.is_stopping() else ExitCode.DEGRADED if problems else ExitCode.OK
         message = session.summarize() or autoscaler.problem or "Nothing to do: the web servers meet the demand."
+        message += " Then it was aborted on request." if code is ExitCode.ABORTED else ""
         execute.exit_with_outcome(
             platform, invocation, code, message, None if invocation.plan_only else clients, warnings=problems,
             started_at=session.started_at, advice=tuple(session.decisions), pages=tuple(session.pages),

@@ -104,6 +104,18 @@ def test_sigterm_stops_promptly_and_leaves_a_report_when_the_api_hangs(
     assert report["next"].startswith("thems-jobs provision")
 
 
+def test_a_stopped_autoscaler_says_why_it_has_ended(silent: SilentServer, platform_file: Path, tmp_path: Path) -> None:
+    """Proxmox refuses connections, so that the autoscaler only waits."""
+    platform_file.write_text(platform_file.read_text().replace(f":{silent.port}", ":1") + "autoscaling: {}\n")
+    command = [*PROGRAM, "autoscale", "--dry-run", "--platform", str(platform_file), "--report-dir", str(tmp_path)]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as run:
+        assert run.stderr
+        warning = run.stderr.readline()
+        run.terminate()
+        assert run.wait(60) == 143, warning
+    assert (tmp_path / "message.txt").read_text().endswith(" Then it was aborted on request.\n")
+
+
 def test_a_watch_stops_promptly_before_its_first_observation(silent: SilentServer, platform_file: Path) -> None:
     stop(silent, *PROGRAM, "galera-health", "--watch", "--platform", str(platform_file))
 
