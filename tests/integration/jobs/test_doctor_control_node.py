@@ -102,3 +102,10 @@ def test_backups_beside_the_platform_file_are_objected_to(platform: Platform, tm
     assert platform.logs
     Path(platform.logs.backup_folder).mkdir(parents=True)
     assert bool(check(tmp_path / "elsewhere")) == (tmp_path.stat().st_dev == Path("/").stat().st_dev), "not a share"
+
+
+def test_the_admin_password_of_jenkins_is_a_secret_although_no_key_names_it(platform: Platform) -> None:
+    path = Path(platform.jenkins.token_file).with_name("jenkins-admin-password")
+    path.write_text("a secret")
+    path.chmod(0o644)
+    assert [check.remedy for check in find(platform, "secret modes")] == [f"chmod 600 {path}"]

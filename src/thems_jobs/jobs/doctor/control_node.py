@@ -23,6 +23,7 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.times import format_time
 from thems_jobs.errors import UsageError
 from thems_jobs.jobs.jobs_sync import list_token_warnings
+from thems_jobs.ops.init.secrets import list_jenkins_secrets
 from thems_jobs.ops.inventory.certificates import list_mtls_tiers
 
 FOLDER_S = 10.0  # for a backup directory to respond; it may be a share that hangs
@@ -38,7 +39,8 @@ def check_essentials(platform: Platform, base: Path) -> list[Check]:
 
 def check_prerequisites(platform: Platform, base: Path) -> Iterator[Check]:
     """Check what some job needs from the control node, but no other check."""
-    secrets = sorted({path for path, _ in _list_secrets(platform, base)})
+    jenkins = filter(os.path.exists, (base / secret.path for secret in list_jenkins_secrets(platform)))
+    secrets = sorted({*(path for path, _ in _list_secrets(platform, base)), *jenkins})
     keys = {base / platform.ssh.key_file, base / platform.ssh.old_key_file}  # check_ssh_keys is stricter
     yield from _check_modes([path for path in secrets if path not in keys])
     yield from run_guarded("secrets in git", lambda: _check_git(secrets), needed=False)
