@@ -30,6 +30,9 @@ OPTIONS = {
 PAYMENT_OPTIONS = ("woocommerce\\_%\\_settings", "woocommerce_bacs_accounts", "woocommerce-ppcp-data-common")
 # Shipping methods and integrations name their options as payment methods do.
 NO_PAYMENT = re.compile(r"_(\d+|pickup_location|flat_rate|free_shipping|local_pickup|maxmind_geolocation)_settings$")
+# So do WooCommerce's emails. Their recipients get customers' data.
+EMAIL = re.compile(r"(new|cancelled|failed)_order|customer_\w+|admin_payment_gateway_enabled")
+RECIPIENTS = ("recipient", "cc", "bcc")
 LABELS = ("title", "description")  # of a payment method
 SWITCHES = ("", "yes", "no", "0", "1")  # updates of gateways add such settings; none can redirect money
 UNREADABLE = "an unusual format"
@@ -48,7 +51,7 @@ def read_settings(query: Query, prefix: str) -> Snapshot | None:
     traits = [(f"{ROLE}{_show(name)}", one) for name, privileges in roles.items() for one in privileges]
     traits += [] if roles else [("list of roles", _hide(UNREADABLE, stored))]
     traits += [(OPTIONS[name], _hide(_show(value), value)) for name, value in options.items() if name in OPTIONS]
-    traits += [one for name, value in options.items() if name not in OPTIONS for one in _read_payment(name, value)]
+    traits += [one for name, value in options.items() if name not in OPTIONS for one in _read_option(name, value)]
     staff = {name for name, privileges in roles.items() if privileges} - CUSTOMER_ROLES
     found = dict[str, frozenset[str]]()
     for subject, trait in (*traits, *_read_staff(query, prefix, staff), *_read_api_access(query, prefix)):
@@ -109,14 +112,16 @@ def _read_api_access(query: Query, prefix: str) -> Traits:
         yield f"webhook {_show(number)}", _hide(f"{_show(topic)} to {_show(host)}", url)  # its path may be a secret
 
 
-def _read_payment(option: str, text: str) -> Traits:
-    """Yield a payment method's settings, unless it is disabled: when it is enabled, all of them are new."""
-    subject = f"payment settings {_show(re.sub(r'^woocommerce[_-]|_settings$', '', option))}"
-    settings = unserialize(text)
-    is_email = settings and "email_type" in settings and "title" not in settings
+def _read_option(option: str, text: str) -> Traits:
+    """Yield an email's recipients, or a payment method's settings. Those of a disabled method are new once it is on."""
+    owner, settings = re.sub(r"^woocommerce[_-]|_settings$", "", option), unserialize(text)
+    subject = f"payment settings {_show(owner)}"
     if settings is None:
         yield subject, _hide("", text)
-    elif not (NO_PAYMENT.search(option) or is_email or settings.get("enabled") == "no"):
+    elif "title" not in settings and ("email_type" in settings or EMAIL.fullmatch(owner)):
+        for name in filter(settings.get, RECIPIENTS):
+            yield f"recipient of the email {_show(owner)}", _hide(_show(settings[name]), settings[name])
+    elif not (NO_PAYMENT.search(option) or settings.get("enabled") == "no"):
         for name, value in settings.items():
             is_label = name in LABELS and "<" not in str(value)
             is_decisive = name == "enabled" or "mode" in name or "sandbox" in name
