@@ -112,6 +112,15 @@ def test_a_config_lock_blocks_changes(lab: Lab) -> None:
     assert vm.config.put(cores=1) is None
 
 
+def test_clearing_faults_removes_only_backup_locks(lab: Lab) -> None:
+    lab.template()
+    for vmid, lock in ((201, "backup"), (202, "clone")):
+        lab.clone(vmid, lock)
+        lab.fault("lock", vm=vmid, lock=lock)
+    lab.fault("clear")
+    assert [lab.root.nodes("pve1").qemu(vmid).config.get().get("lock") for vmid in (201, 202)] == [None, "clone"]
+
+
 def test_the_lock_of_the_file_makes_changes_wait_and_fail(lab: Lab) -> None:
     lab.template()
     lab.clone(201, "x")

@@ -54,6 +54,9 @@ class Control:
         self._cluster.volumes.full.clear()
         self._cluster.access.refused_tokens.clear()
         self._cluster.access.free_tags = True
+        for vm in self._cluster.configs.list_all():
+            if vm.values.get("lock") == "backup":  # only a fault sets it
+                self._cluster.configs.change(vm, lock=None)
         return {}
 
     def latencies(self, **seconds: float) -> Reply:

@@ -261,5 +261,8 @@ def list_faults(directory: DirOption = DEFAULT_DIRECTORY) -> None:
 
 @fault.command("clear")
 def clear(directory: DirOption = DEFAULT_DIRECTORY) -> None:
-    """Clear faults. Those of one VM, service or disk need --off. Example: thems-jobs lab fault clear"""
+    """Clear faults and backup locks. A dead, frozen or partitioned VM, a hung service and a full disk need --off.
+
+    Example: thems-jobs lab fault clear
+    """
     run_control_command(directory, {"do": "clear"})
