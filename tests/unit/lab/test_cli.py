@@ -132,3 +132,8 @@ def test_orders_are_reported_as_not_checked_if_the_database_cannot_be_queried(tm
     failure, total = orders.format_summary(lost)
     assert "did not list the orders" in failure
     assert total == "2 orders acknowledged, not checked against the database."
+
+
+def test_a_lab_counts_as_provisioned_once_a_vm_serves() -> None:
+    assert not suggestions.has_serving_vms(["", "thems-template;tier-web", "phase-building;thems;tier-web"])
+    assert suggestions.has_serving_vms(["", "phase-serving;thems;tier-web"])

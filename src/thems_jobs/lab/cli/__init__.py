@@ -278,7 +278,7 @@ def status(
         table.add_row(*(str(value) for value in row.values()))
     Console().print(table)
     print(f"API: {endpoint} (CA: {layout.api_ca})")
-    _print_next(layout)
+    _print_next(layout, is_new=not suggestions.has_serving_vms(row["tags"] for row in machines))
 
 
 def _machine_row(client: RootClient, vm: dict[str, Any], config: dict[str, Any]) -> dict[str, Any]:

@@ -4,6 +4,7 @@ import os
 import re
 import shlex
 import sys
+from collections.abc import Iterable
 from pathlib import Path
 
 import yaml
@@ -65,6 +66,11 @@ def format_suggestions(layout: LabLayout) -> list[str]:
         *(f"{command}  # {what}" for command, what in lines.items()),
         "thems-jobs lab down  # remove the lab",
     ]
+
+
+def has_serving_vms(tags: Iterable[str]) -> bool:
+    """Return whether `provision` has put a VM into service. `tags` has each VM's, as Proxmox joins them."""
+    return any("phase-serving" in own.split(";") for own in tags)
 
 
 def enable_feature(platform: Path, what: str) -> bool:
