@@ -30,7 +30,7 @@ OPTIONS = {
 PAYMENT_OPTIONS = ("woocommerce\\_%\\_settings", "woocommerce_bacs_accounts", "woocommerce-ppcp-data-common")
 # Shipping methods and integrations name their options as payment methods do.
 NO_PAYMENT = re.compile(r"_(\d+|pickup_location|flat_rate|free_shipping|local_pickup|maxmind_geolocation)_settings$")
-# So do WooCommerce's emails. Their recipients get customers' data.
+# So do WooCommerce's emails. Their recipients get customers' data. Staff's addresses are watched anyway.
 EMAIL = re.compile(r"(new|cancelled|failed)_order|customer_\w+|admin_payment_gateway_enabled")
 RECIPIENTS = ("recipient", "cc", "bcc")
 LABELS = ("title", "description")  # of a payment method
@@ -51,10 +51,12 @@ def read_settings(query: Query, prefix: str) -> Snapshot | None:
     traits = [(f"{ROLE}{_show(name)}", one) for name, privileges in roles.items() for one in privileges]
     traits += [] if roles else [("list of roles", _hide(UNREADABLE, stored))]
     traits += [(OPTIONS[name], _hide(_show(value), value)) for name, value in options.items() if name in OPTIONS]
-    traits += [one for name, value in options.items() if name not in OPTIONS for one in _read_option(name, value)]
-    staff = {name for name, privileges in roles.items() if privileges} - CUSTOMER_ROLES
+    staff = [*_read_staff(query, prefix, {name for name, privileges in roles.items() if privileges} - CUSTOMER_ROLES)]
+    watched = {_describe_email(options.get("admin_email", "")), *(trait for _, trait in staff)}
+    for name in (name for name in options if name not in OPTIONS):
+        traits += [(subject, trait) for subject, trait in _read_option(name, options[name]) if trait not in watched]
     found = dict[str, frozenset[str]]()
-    for subject, trait in (*traits, *_read_staff(query, prefix, staff), *_read_api_access(query, prefix)):
+    for subject, trait in (*traits, *staff, *_read_api_access(query, prefix)):
         found[subject] = found.get(subject, frozenset()) | {trait}
     return found
 
@@ -82,7 +84,7 @@ def _read_staff(query: Query, prefix: str, staff: Collection[str]) -> Traits:
         f"SELECT {columns} {meta} WHERE {own} AND MD5(meta_value) IN ({digests})"
     ):
         users[number] = f"{_show(login)} (ID {number})"
-        for trait in (*grants.get(digest, ()), _hide(email and f"email {_show(email)}", email)):
+        for trait in (*grants.get(digest, ()), _describe_email(email)):
             yield f"privileged user {users[number]}", trait
     passwords = query(f"SELECT u.ID, m.meta_value {meta} WHERE m.meta_key = '_application_passwords'")
     for number, text in (row for row in passwords if row[0] in users):
@@ -98,6 +100,10 @@ def _list_grants(text: str, staff: Collection[str]) -> list[str]:
     if (granted := unserialize(text or "a:0:{}")) is None:
         return [_hide(f"roles in {UNREADABLE}", text)]
     return [f"role {_show(name)}" for name in granted if name in staff] + _list_privileges(granted)
+
+
+def _describe_email(address: str) -> str:
+    return _hide(address and f"email {_show(address)}", address)
 
 
 def _read_api_access(query: Query, prefix: str) -> Traits:
@@ -119,8 +125,9 @@ def _read_option(option: str, text: str) -> Traits:
     if settings is None:
         yield subject, _hide("", text)
     elif "title" not in settings and ("email_type" in settings or EMAIL.fullmatch(owner)):
-        for name in filter(settings.get, RECIPIENTS):
-            yield f"recipient of the email {_show(owner)}", _hide(_show(settings[name]), settings[name])
+        addresses = ",".join(str(settings[name]) for name in filter(settings.get, RECIPIENTS)).split(",")
+        for address in filter(None, map(str.strip, addresses)):
+            yield f"recipient of the email {_show(owner)}", _describe_email(address)
     elif not (NO_PAYMENT.search(option) or settings.get("enabled") == "no"):
         for name, value in settings.items():
             is_label = name in LABELS and "<" not in str(value)
