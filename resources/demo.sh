@@ -30,7 +30,7 @@ show_progress() {
 quietly() {
     local code=0
     printf '\n$ %s\n' "$*" >>"$LOG"
-    COLUMNS=200 PYTHONUNBUFFERED=1 "$@" </dev/null 2>&1 | tee -a "$LOG" "$OUT/last.txt.new" | show_progress || code=$?
+    COLUMNS=500 PYTHONUNBUFFERED=1 "$@" </dev/null 2>&1 | tee -a "$LOG" "$OUT/last.txt.new" | show_progress || code=$?
     mv "$OUT/last.txt.new" "$OUT/last.txt"
     [ "$code" = 0 ] && return
     tail -n 15 "$OUT/last.txt"
@@ -39,8 +39,12 @@ quietly() {
 }
 
 run() {
-    local line="$*"
-    printf '$ %s\n' "${line//$OUT/${OUT#"$PWD"/}}"
+    local word line=''
+    for word; do
+        [[ $word != *' '* ]] || word="'$word'"
+        line+=" ${word/#"$OUT"/"${OUT#"$PWD"/}"}"
+    done
+    printf '$%s\n' "$line"
     quietly "$@"
 }
 
