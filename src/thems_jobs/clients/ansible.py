@@ -120,11 +120,11 @@ class Ansible:
         programs = {"thems_programs": str(write_zipapps(folder / "programs"))}
         inventory.write_text(json.dumps(self._inventory(hosts, {**variables, **programs})))
         results = _Results(log, _secrets_in(variables))
-        _write_wrapper(folder)
         watch = _Watchdog(folder / "pid", self._cancelled, time.monotonic() + self._limit_s)
         ansible_runner.run(
             private_data_dir=str(folder),
-            playbook=str(resources.find_resource("ansible", playbook)),
+            binary="/bin/sh",
+            cmdline=_build_shell_arguments(resources.find_resource("ansible", playbook), folder / "pid"),
             inventory=str(inventory),
             envvars={**self._environment(folder, len(hosts)), **(_mitogen_environment() if long else {})},
             settings={"pexpect_timeout": POLL_S},
@@ -160,7 +160,6 @@ class Ansible:
             "ANSIBLE_TIMEOUT": str(CONNECT_TIMEOUT_S),
             "LC_ALL": "C.UTF-8",  # Ansible requires an installed UTF-8 locale
             "PYTHONDONTWRITEBYTECODE": "",  # recompiling Ansible takes longer than configuring a VM
-            "PATH": f"{folder}:{os.environ['PATH']}",  # so that the wrapper is found first
         }
 
 
@@ -291,13 +290,13 @@ def _secrets_in(variables: Mapping[str, Any]) -> list[str]:
     return sorted((line for line in lines if len(line) >= SECRET_LENGTH), key=len, reverse=True)
 
 
-def _write_wrapper(folder: Path) -> None:
-    """Write an ansible-playbook wrapper that records its PID and exits if thems-jobs is killed."""
-    wrapper = folder / "ansible-playbook"
-    ansible = shlex.quote(str(Path(sys.executable).parent / "ansible-playbook"))
-    pid_file = shlex.quote(str(folder / "pid"))
-    wrapper.write_text(f'#!/bin/sh\necho $$ > {pid_file}\nexec setpriv --pdeathsig TERM {ansible} "$@"\n')
-    wrapper.chmod(0o700)
+def _build_shell_arguments(playbook: Path, pid_file: Path) -> str:
+    """Return the arguments with which sh records its PID and becomes an Ansible that exits if thems-jobs is killed.
+
+    A script file would not do. If another thread forks while it is written, it cannot be run: "Text file busy".
+    """
+    script = f'echo $$ > {shlex.quote(str(pid_file))}; exec setpriv --pdeathsig TERM "$@"'
+    return shlex.join(["-c", script, "sh", str(Path(sys.executable).parent / "ansible-playbook"), str(playbook)])
 
 
 def _message(result: Mapping[str, Any]) -> str:

@@ -20,6 +20,7 @@ from pathlib import Path
 
 import requests
 import urllib3
+from tenacity import retry, retry_if_exception, stop_after_delay, wait_fixed
 
 from thems_jobs.core.binaries import Binary
 from thems_jobs.core.schema.binaries import BinarySource
@@ -271,16 +272,25 @@ def _unpack(binary: Binary, release: Path, target: Path) -> None:
     raise BinaryUnavailable(binary, f"the archive contains no file named {binary.name}.")
 
 
+# A process that another thread forks while the file is written keeps it open for writing, until its own exec.
+@retry(
+    retry=retry_if_exception(lambda error: isinstance(error, OSError) and error.errno == errno.ETXTBSY),
+    wait=wait_fixed(0.1),
+    stop=stop_after_delay(TIMEOUT_S),
+    reraise=True,
+)
+def _read_version(path: Path, argument: str) -> str:
+    return subprocess.run([path, argument], capture_output=True, errors="replace", timeout=TIMEOUT_S, check=True).stdout
+
+
 def _check_version(binary: Binary, path: Path) -> None:
     """Run the binary, which therefore must match the control node's architecture as well as the VMs'."""
     try:
-        done = subprocess.run(
-            [path, binary.version_argument], capture_output=True, errors="replace", timeout=TIMEOUT_S, check=True
-        )
+        output = _read_version(path, binary.version_argument)
     except (OSError, subprocess.SubprocessError) as error:
         is_no_program = isinstance(error, OSError) and error.errno == errno.ENOEXEC
         reason = "expected a program for its architecture, alone or in a tar archive." if is_no_program else error
         raise BinaryUnavailable(binary, f"it does not run on the control node: {reason}") from error
-    if binary.marker not in done.stdout:
-        version = done.stdout.strip().partition("\n")[0]
+    if binary.marker not in output:
+        version = output.strip().partition("\n")[0]
         raise BinaryUnavailable(binary, f"it says {version!r}, expected {binary.marker}: {binary.marker_meaning}.")

@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 import time
 from pathlib import Path
 
@@ -29,6 +30,25 @@ def write_play(folder: Path, name: str, tasks: str) -> str:
 @pytest.fixture
 def ansible(tmp_path: Path) -> Ansible:
     return Ansible(Ssh("nobody", tmp_path / "no-key", tmp_path), tmp_path, 60)
+
+
+def keep_new_programs_open(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep each file that is made executable open for writing for a while, as the fork of another thread does."""
+    chmod = Path.chmod
+
+    def chmod_and_hold(path: Path, mode: int) -> None:
+        if path.is_file():
+            threading.Timer(2, os.close, [os.open(path, os.O_WRONLY)]).start()
+        chmod(path, mode)
+
+    monkeypatch.setattr(Path, "chmod", chmod_and_hold)
+
+
+def test_a_playbook_starts_while_another_thread_forks(
+    ansible: Ansible, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    keep_new_programs_open(monkeypatch)
+    assert ansible.play(write_play(tmp_path, "quiet", "    - ansible.builtin.ping:\n"), HOSTS, HERE) == {}
 
 
 def test_each_host_has_its_own_result(ansible: Ansible, tmp_path: Path) -> None:

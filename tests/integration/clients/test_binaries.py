@@ -18,7 +18,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.clients.test_ansible import HERE, HOSTS, write_play
+from tests.integration.clients.test_ansible import HERE, HOSTS, keep_new_programs_open, write_play
 from tests.support.platform_files import whole_example
 from thems_jobs.clients.ansible import Ansible
 from thems_jobs.clients.binaries import Binaries, BinaryUnavailable
@@ -118,6 +118,13 @@ def test_a_release_is_downloaded_once(cache: Binaries, upstream: Upstream, binar
         (path,) = set(pool.map(cache.fetch, [binary] * 3))
     assert (path.name, path.read_bytes(), upstream.requests) == (binary.name, LARGE_DISK, 1)
     assert cache.probe(binary) == f"cached in {path.parent}"
+
+
+def test_a_release_is_checked_while_another_thread_forks(
+    cache: Binaries, upstream: Upstream, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    keep_new_programs_open(monkeypatch)
+    assert cache.fetch(upstream.publish(LARGE_DISK)).read_bytes() == LARGE_DISK
 
 
 def test_a_local_release_is_needed_only_until_it_is_cached(cache: Binaries, tmp_path: Path) -> None:
