@@ -32,7 +32,8 @@ def install(dist: Path, python: Path, folder: Path) -> Path:
     """Install the wheel as install.md says. Return a program that runs it with the checkout hidden."""
     pip, (wheel,) = [folder / "bin" / "pip", "install", "--quiet"], dist.glob("thems_jobs-*.whl")
     subprocess.run([python, "-m", "venv", folder], check=True)
-    subprocess.run([*pip, "--require-hashes", "-r", dist / "requirements.txt"], check=True)
+    # Without --no-deps, Debian 12's pip 23.0 takes Locust's python-socketio[client] for an unpinned requirement.
+    subprocess.run([*pip, "--no-deps", "--require-hashes", "-r", dist / "requirements.txt"], check=True)
     subprocess.run([*pip, "--no-deps", wheel], check=True)
     hidden = [f"mount -t tmpfs none {shlex.quote(str(CHECKOUT / name))}" for name in SOURCES]
     script = " && ".join([*hidden, f'exec {folder}/bin/thems-jobs "$@"'])
