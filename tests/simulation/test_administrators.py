@@ -140,7 +140,8 @@ def test_a_clone_in_the_pool_blocks_scaling_only_while_it_runs(running: bool, co
     assert scale_for_gala(schedule).exit is code
 
 
-def test_status_notices_a_slow_template_and_a_clone_that_starts_at_boot() -> None:
+@pytest.mark.parametrize("in_pool", [True, False])
+def test_status_notices_a_slow_template_and_a_clone_that_starts_at_boot(in_pool: bool) -> None:
     schedule = begin()
     vm = schedule.in_use("web")[0]
     assert "as declared" in read_status(schedule)
@@ -148,7 +149,7 @@ def test_status_notices_a_slow_template_and_a_clone_that_starts_at_boot() -> Non
     template.options["cpulimit"] = "0.1"
     assert "as declared" not in read_status(schedule)
     del template.options["cpulimit"]
-    clone = Vm(5000, "copy", vm.node, vm.pool, vm.description, vm.tags, options={"onboot": "1"})
+    clone = Vm(5000, "copy", vm.node, vm.pool if in_pool else "", vm.description, vm.tags, options={"onboot": "1"})
     schedule.world.vms[clone.vmid], schedule.monitor.foreign[clone.vmid] = clone, clone.state()
     assert "as declared" not in read_status(schedule)
     assert scale_for_gala(schedule).exit is ExitCode.OK

@@ -143,7 +143,8 @@ def _deploy(
         remedy = "The live shop is unchanged. Correct the branch, and run the same command again."
         raise StepFailed(site.url, error.detail, remedy, "staging-unavailable") from error
     if problem := probe_site(platform, clients, site.url):
-        raise StepFailed(site.url, f"{problem}.", "Run thems-jobs provision, then this command again.", REFERENCE)
+        commands = "thems-jobs provision" + (" and thems-jobs certificate" if platform.balancing.https else "")
+        raise StepFailed(site.url, f"{problem}.", f"Run {commands}, then this command again.", REFERENCE)
     return StepResult(learned={"smoke_tested": True})
 
 

@@ -18,8 +18,8 @@ START_S = 20.0
 # Validate challenges without a delay, and do not reject nonces at random.
 SETTINGS = ("PEBBLE_VA_NOSLEEP=1", "PEBBLE_WFE_NONCEREJECT=0")
 DOWNLOAD = "apt-get -q -o APT::Sandbox::User=root download pebble && dpkg-deb -x pebble_*.deb . && rm pebble_*.deb"
-# Pebble runs in the lab's PID namespace and ends with it. Its private /etc/hosts resolves the shop's name to the VIP.
-RUN = 'mount --bind hosts /etc/hosts && { env "$@" usr/bin/pebble -config pebble.json >pebble.log 2>&1 & }'
+# Pebble ends with the lab's PID namespace, not with the terminal. Its private /etc/hosts resolves the shop to the VIP.
+RUN = 'mount --bind hosts /etc/hosts && setsid --fork env "$@" usr/bin/pebble -config pebble.json >pebble.log 2>&1'
 
 
 def get_root_certificate_path(layout: LabLayout) -> Path:

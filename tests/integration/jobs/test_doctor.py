@@ -359,8 +359,8 @@ def test_a_clone_that_would_take_its_original_s_address_is_a_warning(site: Site)
     for vmid, onboot in ((510, 1), (511, 0)):
         vm = {"name": "experiment", "memory": 16, "tags": "thems", "description": stamp, "onboot": onboot}
         assert site.lab.ended(site.lab.root.nodes("pve1").qemu.post(vmid=vmid, **vm)) == "OK"
-    eventually(lambda: "clone 510" in site.wrong(), "the clone is not reported", 30)
-    assert "clone 511" not in site.wrong()
+    eventually(lambda: "drift: VM 510 clone" in site.wrong(), "the clone is not reported", 30)
+    assert "drift: VM 511 clone" not in site.wrong()
 
 
 def test_a_stopped_clone_is_not_in_the_way_but_a_vm_of_a_removed_tier_is(site: Site) -> None:

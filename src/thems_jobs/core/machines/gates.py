@@ -256,7 +256,8 @@ def check_free_addresses(platform: Platform, name: str, wanted: int, free: int) 
 def check_free_vip(platform: Platform, facts: Facts, name: str) -> list[Refusal]:
     """Check that no other host uses a tier's VIP. That is only observed while the tier has no VM."""
     vip = list_vips(platform).get(name, "")
-    if vip not in facts.taken_addresses or list_unreachable_vms(platform, facts, name):  # one of those may hold it
+    may_hold_it = list_unreachable_vms(platform, facts, name) or any(vm.tier == name for vm in facts.unmanaged_vms)
+    if vip not in facts.taken_addresses or may_hold_it:
         return []
     return [
         Refusal(

@@ -10,7 +10,7 @@ from thems_jobs.clients.ssh import Ssh
 from thems_jobs.core.checks import Check, report_next_step, report_unknown, run_guarded
 from thems_jobs.core.facts import Facts, Machine, Phase, UnmanagedVm
 from thems_jobs.core.humanize import format_count, format_mib
-from thems_jobs.core.machines.drift import find_drift, find_original
+from thems_jobs.core.machines.drift import find_drift
 from thems_jobs.core.machines.identity import (
     format_destroy_command,
     get_address,
@@ -32,7 +32,7 @@ from thems_jobs.core.schema.platform import Platform, Reach, Tier, list_addresse
 from thems_jobs.jobs.doctor.cluster import EXPLAIN_NODE, View
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.inventory.addresses import find_build_address, find_declared_addresses, get_configured_address
-from thems_jobs.ops.inventory.ownership import add_backup_jobs, classify_vms, is_stopped_clone
+from thems_jobs.ops.inventory.ownership import add_backup_jobs, classify_vms, find_outside_clones, is_stopped_clone
 from thems_jobs.ops.inventory.storages import list_unreported
 from thems_jobs.ops.inventory.templates import find_image_nodes, find_images, list_template_stamp_warnings
 
@@ -167,27 +167,9 @@ def check_unmanaged_vms(view: View) -> Iterator[Check]:
         measured = f"Clone tasks died and left {', '.join(f'VM {vm.vmid} on {vm.node}' for vm in dead)}."
         remedy = f"As root, on the node of each: {'; '.join(format_destroy_command(vm.vmid) for vm in dead)}"
         yield Check("failed clones", False, measured, "none: they cannot resume", remedy, needed=False)
-    yield from _check_clones(view)
     yield from check_moved_vms(machines, configs)
     yield from _check_drift(view, machines)
     yield from run_guarded("additions to VMs", lambda: _check_additions(view, machines), needed=False)
-
-
-def _check_clones(view: View) -> Iterator[Check]:
-    """Warn of administrators' clones that use the IP address of their original, or will when their node boots."""
-    online = {node.name for node in view.resources.nodes.values() if node.online}
-    for vm in view.resources.vms:
-        is_tagged = "thems" in vm.tags and vm.kind == "qemu" and not vm.template and vm.node in online
-        if not is_tagged or resembles_managed_vm(view.platform, vm.vmid, vm.name, vm.pool, ()):
-            continue
-        config = view.proxmox.fetch_config(vm.node, vm.vmid)
-        stamp = read_stamp(config.description) if config else None
-        if config and (
-            original := find_original(view.platform, vm.vmid, stamp, config.options, vm.status == "running")
-        ):
-            state = "runs" if vm.status == "running" else "starts when its node boots"
-            measured = f"VM {vm.vmid} ({vm.name}) is a clone of {original} with its IP address, and {state}."
-            yield Check(f"clone {vm.vmid}", False, measured, "no second user", "Disconnect its NIC.", needed=False)
 
 
 def check_moved_vms(managed: Mapping[str, Machine], configs: Mapping[VmRow, VmConfig | None]) -> Iterator[Check]:
@@ -205,7 +187,8 @@ def check_moved_vms(managed: Mapping[str, Machine], configs: Mapping[VmRow, VmCo
 
 def _check_drift(view: View, managed: Mapping[str, Machine]) -> Iterator[Check]:
     """Warn of the placement and the settings that `status` reports as drift."""
-    facts = Facts(0.0, Record(), machines=managed)
+    clones = find_outside_clones(view.platform, view.proxmox, view.resources)
+    facts = Facts(0.0, Record(), machines=managed, unmanaged_vms=tuple(clones))
     for subject, text in find_drift(view.platform, facts, compute_tier_usages(view.platform, facts)).items():
         measured, _, remedy = text.rpartition(". ")
         yield Check(f"drift: {subject}", False, f"{measured}.", "as declared", f"{remedy}.", needed=False)

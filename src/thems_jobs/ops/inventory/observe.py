@@ -42,6 +42,7 @@ from thems_jobs.ops.inventory.ownership import (
     classify_vms,
     compute_other_usage,
     drop_unreachable,
+    find_outside_clones,
     select_candidate_rows,
     split_duplicates,
 )
@@ -122,7 +123,7 @@ def _observe_all(
         at=clients.clock.now(),
         record=known,
         machines=add_backup_jobs(machines, _read_backup_jobs(clients) if before is None and roles is None else {}),
-        unmanaged_vms=tuple(unmanaged),
+        unmanaged_vms=(*unmanaged, *find_outside_clones(platform, proxmox, resources)),
         unreachable_vms=mark_running(platform, unreachable, list_responding(before.taken_addresses) if before else ()),
         orphaned_vms=tuple(orphaned),
         nodes=compute_other_usage(resources, machines.values()),

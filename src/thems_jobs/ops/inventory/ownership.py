@@ -1,9 +1,10 @@
 """Classification of a cluster's VMs as managed, unmanaged or orphaned."""
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 
-from thems_jobs.clients.proxmox import Resources, VmConfig, VmRow
+from thems_jobs.clients.proxmox import Proxmox, Resources, VmConfig, VmRow
 from thems_jobs.core.facts import IDLE, SWITCHED_OFF, Machine, Node, Phase, Stamp, Unknown, UnmanagedVm
 from thems_jobs.core.machines.drift import find_original, list_additions, list_hazards, list_switched_off
 from thems_jobs.core.machines.identity import (
@@ -22,6 +23,7 @@ from thems_jobs.core.machines.image import is_image
 from thems_jobs.core.record import Record
 from thems_jobs.core.roles.registry import RULES
 from thems_jobs.core.schema.platform import Platform
+from thems_jobs.errors import ThemsError
 from thems_jobs.ops.inventory.ssh_keys import get_authorized_key
 
 CLONE_LOST = "its task died and left it locked"
@@ -183,6 +185,23 @@ def is_stopped_clone(platform: Platform, row: VmRow, stamp: Stamp | None) -> boo
     """Return whether a VM is someone's clone of a managed VM that shares no VMID range, name or IP address with it."""
     is_clone = stamp is not None and stamp.vmid != row.vmid
     return is_clone and row.status == "stopped" and not resembles_managed_vm(platform, row.vmid, row.name, row.pool, ())
+
+
+def find_outside_clones(platform: Platform, proxmox: Proxmox, resources: Resources) -> Iterator[UnmanagedVm]:
+    """Yield the clones outside the pool that use the IP address of a managed VM, or will when their node boots.
+
+    A VM that cannot be read is skipped, so that it cannot block a run.
+    """
+    reachable = {node.name for node in resources.nodes.values() if node.is_reachable}
+    for row in resources.vms:
+        is_tagged = "thems" in row.tags and row.kind == "qemu" and not row.template and row.node in reachable
+        if not is_tagged or resembles_managed_vm(platform, row.vmid, row.name, row.pool, row.tags):
+            continue
+        with suppress(ThemsError):
+            if config := proxmox.fetch_config(row.node, row.vmid):
+                stamp = read_stamp(config.description)
+                if original := find_original(platform, row.vmid, stamp, config.options, row.status == "running"):
+                    yield UnmanagedVm(row.vmid, row.name, row.pool, "it is a clone", clone_of=original, blocks=False)
 
 
 def _only_renamed(platform: Platform, row: VmRow, stamp: Stamp) -> bool:

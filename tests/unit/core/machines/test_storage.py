@@ -4,7 +4,7 @@ from dataclasses import replace
 from typing import Any
 
 from tests.support.sample_platforms import AT, make_platform, serving, sound_facts
-from thems_jobs.core.facts import Facts, Phase, Storage, TemplateImage
+from thems_jobs.core.facts import Facts, Phase, Storage, TemplateImage, UnmanagedVm
 from thems_jobs.core.machines.storage import Disk, check_free_space
 from thems_jobs.core.plan import Action, Plan, estimate_step_s
 from thems_jobs.core.planners.fleet import plan_tiers
@@ -83,6 +83,13 @@ def test_a_vip_that_another_host_has_is_refused() -> None:
     facts = sound_facts(SPREAD, web=0, lb=0, vip_holders=(), taken_addresses={"10.77.0.10": "a host responds there"})
     (refusal,) = plan_tiers(SPREAD, facts, {"lb": 2, "web": 2}).refusals
     assert (refusal.reference, refusal.required) == ("ip-range-exhausted", "a free VIP")
+
+
+def test_a_vm_that_lost_its_stamp_is_not_taken_for_another_host_at_the_vip() -> None:
+    own = UnmanagedVm(1000, "shop-lb-1", "shop", "the stamp in its Notes is missing", tier="lb", remedy="Restore it.")
+    facts = sound_facts(SPREAD, web=0, lb=0, vip_holders=(), taken_addresses={"10.77.0.10": "a host responds there"})
+    refusals = plan_tiers(SPREAD, replace(facts, unmanaged_vms=(own,)), {"lb": 2, "web": 2}).refusals
+    assert [refusal.reference for refusal in refusals] == ["stamp-damaged"]
 
 
 def test_each_storage_must_hold_only_its_own_disks_and_an_unknown_one_holds_none() -> None:
