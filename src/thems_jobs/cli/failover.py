@@ -78,8 +78,11 @@ def _perform(templates: "Job", vms: "Job", is_drill: bool, running: stages.Stage
         state = state if state.cluster else job.save_state(clients, _copy_replica(platform, clients, state))
         if not _restore(platform, running, state):
             return
-    if https and https.acme and not is_drill and not running.run(certificate.job(platform, clients)):
-        return
+    if https and https.acme:
+        if is_drill:
+            job.install_drill_certificates(platform, clients)
+        elif not running.run(certificate.job(platform, clients)):
+            return
     if not state.ended_at:
         opened_at = clients.clock.now()
         # Otherwise the latest backup would be that of this site's empty database.
@@ -124,6 +127,7 @@ def _conclude(vms: "Job", clients: "Clients", done: "dict[str, Outcome]", end: "
     """Set up monitoring and check the shop. Return the final outcome."""
     from thems_jobs.core.outcome import ExitCode, build_machine_rows
     from thems_jobs.core.planners.failover import NO_HISTORY, describe_end
+    from thems_jobs.core.roles.balancer import NO_CERTIFICATE
     from thems_jobs.run import runner
 
     record = clients.proxmox.read_record()[0]
@@ -134,6 +138,7 @@ def _conclude(vms: "Job", clients: "Clients", done: "dict[str, Outcome]", end: "
     plan, facts, problems = (*runner.preview(vms), []) if is_drill else stages.inspect_result(vms, clients)
     has_certificate = not (stages.CERTIFICATE in done and done[stages.CERTIFICATE].refusals)
     warnings = tuple(dict.fromkeys((*stages.list_warnings(done, vms), *plan.warnings, *problems)))
+    warnings = tuple(text for text in warnings if not (is_drill and text == NO_CERTIFICATE))
     *advice, message = describe_end(vms.platform, record.failover, has_certificate, is_open=not problems)
     code = ExitCode.DEGRADED if warnings or not has_certificate else ExitCode.OK
     return end(code, message, advice=tuple(advice), warnings=warnings, after=build_machine_rows(facts))

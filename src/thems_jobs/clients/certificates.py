@@ -6,6 +6,7 @@ control node's disk. The mTLS certificates are issued by the Ansible role `base`
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from cryptography import x509
@@ -31,6 +32,7 @@ umask 022
 echo https > {TLS_ENABLED_FILE}
 systemctl reload haproxy
 """
+DRILL_SUBJECT = "CN=thems-jobs DR drill"
 # The role `base` links every certificate issued by one of the platform's CAs into this directory.
 EXPIRY_SCRIPT = """
 for one in /var/lib/thems/certificates/*; do
@@ -64,11 +66,16 @@ def fetch_shop_ca(ssh: Ssh, address: str) -> str | None:
 
 
 def inspect_certificate(ssh: Ssh, name: str, address: str) -> Certificate | None:
-    """Return a load balancer's public TLS certificate, or None if it has none. Raise StepFailed if it is invalid."""
+    """Return a load balancer's public TLS certificate. Raise StepFailed if it is invalid.
+
+    Return None if it has none, or only that of a drill: browsers reject that, so a failover must replace it.
+    """
     command = ["sudo", "sh", "-c", f"test ! -e {FILE} || sed -n '/BEGIN CERT/,/END CERT/p' {FILE}"]
     pem = _run_command(ssh, name, address, command)
     try:
-        return parse_certificate(pem.encode()) if pem else None
+        if not pem or x509.load_pem_x509_certificate(pem.encode()).subject.rfc4514_string() == DRILL_SUBJECT:
+            return None
+        return parse_certificate(pem.encode())
     except ValueError as error:
         raise StepFailed(name, f"{FILE} is not a valid certificate: {error}") from error
 
@@ -81,6 +88,13 @@ def fetch_pem(ssh: Ssh, name: str, address: str) -> str:
 def install(ssh: Ssh, name: str, address: str, pem: str) -> None:
     """Install a certificate (PEM, with chain and private key) on a load balancer and reload HAProxy."""
     _run_command(ssh, name, address, ["sudo", "sh", "-c", INSTALL_SCRIPT], pem)
+
+
+def install_self_signed(ssh: Ssh, name: str, address: str, domains: Sequence[str]) -> None:
+    """Install a self-signed certificate for a drill, in which the domains still lead an ACME CA to production."""
+    key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-keyout", "-"]
+    names = ["-subj", f"/{DRILL_SUBJECT}", "-addext", f"subjectAltName={','.join(f'DNS:{one}' for one in domains)}"]
+    install(ssh, name, address, _run_command(ssh, name, address, ["openssl", "req", "-x509", *key, *names]))
 
 
 def _run_command(ssh: Ssh, name: str, address: str, command: list[str], stdin: str = "") -> str:

@@ -4,15 +4,18 @@ from dataclasses import replace
 from pathlib import Path
 
 from thems_jobs.clients.backups import Backups, Bucket
+from thems_jobs.clients.certificates import install_self_signed
 from thems_jobs.clients.s3 import Objects
 from thems_jobs.core.planners.failover import RecoveryPoint, check_site
 from thems_jobs.core.record import FailoverState, Record, ReleaseState
+from thems_jobs.core.roles.balancer import BalancerFacts, list_certificate_domains
 from thems_jobs.core.roles.database import archive
 from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.roles.database.retention import RetentionPolicy
 from thems_jobs.core.roles.store import get_binlog_prefix, get_replica
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import Refused, ThemsError
+from thems_jobs.ops.chores.sessions import observe_machines
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.release_history import find_deployment
 from thems_jobs.ops.replica_writer import ReplicationPair
@@ -71,6 +74,14 @@ def expect_own_store(platform: Platform) -> None:
         return
     remedy = "Give the DR site object storage of its own. Nothing was changed."
     raise Refused("failover-site-in-use", "store.endpoint", "it may be the one that production uses.", remedy)
+
+
+def install_drill_certificates(platform: Platform, clients: Clients) -> None:
+    """Give each load balancer without a certificate a self-signed one, so that staff can look at the shop."""
+    facts = observe_machines(platform, clients, "balancer")
+    for name, held in facts.get(BalancerFacts).certificates.items():
+        if held is None:
+            install_self_signed(clients.ssh, name, facts.machines[name].address, list_certificate_domains(platform))
 
 
 def begin(clients: Clients, is_drill: bool) -> FailoverState:

@@ -12,6 +12,7 @@ from thems_jobs.core.shop.deploy import DATABASE
 from thems_jobs.core.times import format_local_iso
 
 NO_HISTORY = "The replica does not name the live release: deploy the shop afterwards with thems-jobs wordpress-update."
+SELF_SIGNED = "gets a self-signed certificate"
 RESUMED = "An earlier run has begun the restore. The steps that it has finished are skipped."
 
 
@@ -75,8 +76,16 @@ def extend_plan(platform: Platform, whole: Plan, record: Record, point: Recovery
     restore = [Step(action, DATABASE) for action in (Action.REPLAY, Action.RESTORE_DB, Action.REOPEN)]
     restore += [] if is_drill else [Step(Action.BACKUP, DATABASE)]
     whole = Plan() if is_restoring(record) else whole
+    whole = _leave_dns_alone(whole) if is_drill else whole
     vms = replace(whole, notes=tuple(note for note in whole.notes if not note.startswith("In this order")))
     return append_steps(vms, [*copy, *restore], notes)
+
+
+def _leave_dns_alone(plan: Plan) -> Plan:
+    """Return a drill's plan without the advice to point the shop's domains to this site."""
+    changes = (replace(one, why=SELF_SIGNED) if one.kind == "certify" else one for one in plan.changes)
+    notes = (note for note in plan.notes if not note.startswith("For the certificate"))
+    return replace(plan, changes=tuple(changes), notes=tuple(notes))
 
 
 def describe_end(platform: Platform, state: FailoverState, has_certificate: bool, is_open: bool) -> list[str]:
@@ -86,7 +95,10 @@ def describe_end(platform: Platform, state: FailoverState, has_certificate: bool
     if state.is_drill:
         rpo = f"RPO: the replica was {format_seconds(max(0.0, state.read_at - state.point))} behind, at {moment}."
         ready = "The VMs stay, which shortens the next drill or failover."
-        return [rto, rpo, ready, "The drill has passed: the restored shop renders its pages."]
+        domain, https = list_certificate_domains(platform)[0], platform.balancing.https
+        visit = f"To log in, point {domain} to {platform.balancing.vip} in your hosts file, not in DNS."
+        visit += " Your browser will warn of a self-signed certificate." if https and https.acme else ""
+        return [rto, rpo, visit, ready, "The drill has passed: the restored shop renders its pages."]
     domains = " and ".join(list_certificate_domains(platform))
     todo = [f"Point {domains} to {platform.balancing.vip}, or forward ports 80 and 443 to that address."]
     todo += [] if has_certificate else ["Then get the certificate: thems-jobs certificate"]
