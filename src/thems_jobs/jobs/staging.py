@@ -54,7 +54,7 @@ def validate(platform: Platform, branch: str = "", lasts_s: float = DEFAULT_S) -
     if platform.shop is None or platform.reach.simulated:
         errors.append("A staging site needs the section `shop`, and VMs that are not simulated.")
     if branch and not BRANCH.fullmatch(branch):
-        errors.append(f"BRANCH: found {branch!r}, expected the name of a git branch, such as new-theme.")
+        errors.append(f"BRANCH: found {branch!r}, expected a git branch named in ASCII, such as new-theme.")
     if not 0 < lasts_s <= MAX_S:
         errors.append(
             f"--until: found a time {'too late' if lasts_s > 0 else 'in the past'}, expected at most 30 days."

@@ -89,6 +89,21 @@ def test_a_dump_loads_into_both_servers(live: SqlShell, sockets: dict[str, Path]
     ]
 
 
+def test_a_waiting_list_in_a_products_meta_data_loses_its_addresses(live: SqlShell, sockets: dict[str, Path]) -> None:
+    live.run("""
+        CREATE TABLE wp_posts (ID BIGINT PRIMARY KEY, post_type VARCHAR(20));
+        CREATE TABLE wp_postmeta (meta_id BIGINT PRIMARY KEY, post_id BIGINT, meta_key VARCHAR(255), meta_value TEXT);
+        INSERT INTO wp_posts VALUES (7, 'product');
+        INSERT INTO wp_postmeta VALUES (1, 7, 'waiting', 'a:1:{i:0;s:15:"ada@example.com";}'), (2, 7, 'price', NULL),
+            (3, 7, 'maker', 'info@example.com'), (4, 7, 'logo', 'logo@2x.png');
+    """)
+    copy = create_database(sockets["mariadb"], "copy")
+    list(copy.stream(build_anonymizer(live, Rules(post_meta={"maker": "keep"})).stream_dump()))
+    assert select(copy, "SELECT meta_value FROM wp_postmeta WHERE post_id = 7 ORDER BY meta_id") == [
+        ['a:1:{i:0;s:21:"staff@example.invalid";}'], ["NULL"], ["info@example.com"], ["logo@2x.png"]
+    ]  # fmt: skip
+
+
 def test_two_dumps_cannot_be_linked(live: SqlShell) -> None:
     first, second = (b"".join(build_anonymizer(live, RULES).stream_dump()) for _ in range(2))
     assert first != second

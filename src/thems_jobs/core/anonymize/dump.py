@@ -96,7 +96,9 @@ def convert_export(
 def _take_row(line: bytes, table: Table, report: Report) -> bytes | None:
     """Return the row in a line that is no plain row: b"" if it is left out, None at the end of a table."""
     if line[0] == _OPTION:
-        return b"(" + b",".join(map(sql.quote, mask_option_row(line)[1])) + b")\n"
+        return (
+            b"(" + b",".join(map(sql.quote, mask_option_row(line, 2 if table.short == "postmeta" else 1)[1])) + b")\n"
+        )
     if line[0] == _UNKNOWN:
         name, parenthesis, rest = line[1:].partition(b"(")
         kind = "order_meta" if table.short == "postmeta" else KEYED_TABLES[table.short]
@@ -109,11 +111,15 @@ def _take_row(line: bytes, table: Table, report: Report) -> bytes | None:
     return b""
 
 
-def mask_option_row(line: bytes) -> tuple[bool, list[bytes]]:
-    """Return whether a marked line of the options had a secret or an address, and its fields without them."""
-    ((number, name, value, *rest),) = sql.parse_rows(line[1:])
+def mask_option_row(line: bytes, ids: int = 1) -> tuple[bool, list[bytes]]:
+    """Return whether a marked line had a secret or an email address, and its fields without them.
+
+    `ids` is the number of fields before its name and value.
+    """
+    (fields,) = sql.parse_rows(line[1:])
+    name, value, *rest = fields[ids:]
     masked = mask_option(name, value)
-    return masked != value, [number, name, masked, *rest]
+    return masked != value, [*fields[:ids], name, masked, *rest]
 
 
 def _format_definition(table: Table, line: bytes) -> bytes:

@@ -87,7 +87,7 @@ def _select_rows(rules: Rules, table: Table) -> Iterator[str]:
     elif section == "options":
         yield _select_options(rules, table, _format_row(table, {}))
     elif section == "post_meta":
-        kinds = {ORDER: _format_meta(table, rules.order_meta), KEEP: _format_meta(table, rules.post_meta, KEEP)}
+        kinds = {ORDER: _format_meta(table, rules.order_meta), KEEP: _format_meta(table, rules.post_meta, copies=True)}
         line = _choose_by_post(rules, lambda kind: kinds.get(kind, "''"))
         yield f"SELECT {line} FROM {_join_posts(table)}"
     elif section:
@@ -112,13 +112,17 @@ def _select_options(rules: Rules, table: Table, kept: str) -> str:
     return f"SELECT {line} FROM {table.sql} t"
 
 
-def _format_meta(table: Table, section: Mapping[str, str], default: str = "") -> str:
-    """Return the expression for the line of a meta row. Without a rule or `default`, the line only reports its key."""
+def _format_meta(table: Table, section: Mapping[str, str], copies: bool = False) -> str:
+    """Return the expression for the line of a meta row. Without a rule, the line only reports its key.
+
+    With `copies`, such a row is copied instead. If it may hold an email address, it is marked like an option.
+    """
 
     def format_row(rule: str) -> str:
         return "''" if rule == DROP else _format_row(table, _mask_columns(table, {"meta_value": rule}))
 
-    unknown = format_row(default) if default else f"CONCAT('{UNKNOWN}', HEX(IFNULL(t.meta_key, '')))"
+    mark = f"IF(t.meta_key IS NOT NULL AND t.meta_value LIKE '%@%', '{OPTION}', '')"
+    unknown = f"CONCAT({mark}, {format_row(KEEP)})" if copies else f"CONCAT('{UNKNOWN}', HEX(IFNULL(t.meta_key, '')))"
     return _choose("t.meta_key", section, format_row, unknown)
 
 

@@ -100,6 +100,7 @@ def describe_end(platform: Platform, state: FailoverState, has_certificate: bool
         visit += " Your browser will warn of a self-signed certificate." if https and https.acme else ""
         return [rto, rpo, visit, ready, "The drill has passed: the restored shop renders its pages."]
     domains = " and ".join(list_certificate_domains(platform))
+    rto += "" if has_certificate else " DNS and the certificate add to it."
     todo = [f"Point {domains} to {platform.balancing.vip}, or forward ports 80 and 443 to that address."]
     todo += [] if has_certificate else ["Then get the certificate: thems-jobs certificate"]
     todo += ["Push this platform file, and start its backups and replication: thems-jobs jobs-sync apply"]

@@ -65,6 +65,6 @@ def list_remaining_work(platform: Platform, changes: Sequence[Change] | None, ha
     return [
         *lines, "• The tamper check has found these changes. A new user can still log in, and a REST API key works:",
         *(f"  {one.describe(zone)}" for one in changes or ()),
-        "• Undo them now, or restore the last recovery point before the first one:",
+        "• Undo those that remain, or restore the last recovery point before the first one:",
         f"  thems-jobs restore --to {format_local_iso(int(clean_at), zone)}",
     ]  # fmt: skip
