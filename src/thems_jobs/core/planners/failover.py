@@ -6,7 +6,7 @@ from thems_jobs.core.humanize import format_seconds
 from thems_jobs.core.plan import Action, Plan, Refusal, Step
 from thems_jobs.core.planners.first_day import append_steps
 from thems_jobs.core.record import FailoverState, Record
-from thems_jobs.core.roles.balancer import list_certificate_domains
+from thems_jobs.core.roles.balancer import NO_CERTIFICATE, list_certificate_domains
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.shop.deploy import DATABASE
 from thems_jobs.core.times import format_local_iso
@@ -85,7 +85,8 @@ def _leave_dns_alone(plan: Plan) -> Plan:
     """Return a drill's plan without the advice to point the shop's domains to this site."""
     changes = (replace(one, why=SELF_SIGNED) if one.kind == "certify" else one for one in plan.changes)
     notes = (note for note in plan.notes if not note.startswith("For the certificate"))
-    return replace(plan, changes=tuple(changes), notes=tuple(notes))
+    warnings = (text for text in plan.warnings if text != NO_CERTIFICATE)
+    return replace(plan, changes=tuple(changes), notes=tuple(notes), warnings=tuple(warnings))
 
 
 def describe_end(platform: Platform, state: FailoverState, has_certificate: bool, is_open: bool) -> list[str]:
