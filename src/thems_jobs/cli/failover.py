@@ -53,8 +53,9 @@ def failover(
         def extend(whole: "Plan", facts: "Facts") -> "Plan":
             return planner.extend_plan(platform, whole, facts.known_record, point, drill)
 
-        templates, vms = stages.list_vm_jobs(platform, clients)
-        overview = stages.build_overview("failover", templates, vms, "", extend)
+        templates, usual = stages.list_vm_jobs(platform, clients)
+        vms = replace(usual, plan=lambda facts: planner.drop_certificate_warning(usual.plan(facts))) if drill else usual
+        overview = stages.build_overview("failover", templates, vms, "", extend, drill)
         if invocation.plan_only:
             raise typer.Exit(int(execute.preview(overview, invocation, clock).exit))
         perform = partial(_perform, templates, vms, drill)
@@ -127,7 +128,6 @@ def _conclude(vms: "Job", clients: "Clients", done: "dict[str, Outcome]", end: "
     """Set up monitoring and check the shop. Return the final outcome."""
     from thems_jobs.core.outcome import ExitCode, build_machine_rows
     from thems_jobs.core.planners.failover import NO_HISTORY, describe_end
-    from thems_jobs.core.roles.balancer import NO_CERTIFICATE
     from thems_jobs.run import runner
 
     record = clients.proxmox.read_record()[0]
@@ -138,7 +138,6 @@ def _conclude(vms: "Job", clients: "Clients", done: "dict[str, Outcome]", end: "
     plan, facts, problems = (*runner.preview(vms), []) if is_drill else stages.inspect_result(vms, clients)
     has_certificate = not (stages.CERTIFICATE in done and done[stages.CERTIFICATE].refusals)
     warnings = tuple(dict.fromkeys((*stages.list_warnings(done, vms), *plan.warnings, *problems)))
-    warnings = tuple(text for text in warnings if not (is_drill and text == NO_CERTIFICATE))
     *advice, message = describe_end(vms.platform, record.failover, has_certificate, is_open=not problems)
     code = ExitCode.DEGRADED if warnings or not has_certificate else ExitCode.OK
     return end(code, message, advice=tuple(advice), warnings=warnings, after=build_machine_rows(facts))

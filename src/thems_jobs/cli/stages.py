@@ -93,7 +93,12 @@ def list_vm_jobs(platform: "Platform", clients: "Clients") -> "tuple[Job, Job]":
 
 
 def build_overview(
-    name: str, templates: "Job", vms: "Job", release: str, extend: "Callable[[Plan, Facts], Plan]"
+    name: str,
+    templates: "Job",
+    vms: "Job",
+    release: str,
+    extend: "Callable[[Plan, Facts], Plan]",
+    is_drill: bool = False,
 ) -> "Job":
     """Return a job that can only be previewed. Its plan is that of all stages, as `extend` completes it."""
     from thems_jobs.cli.notes import add_notes
@@ -107,7 +112,7 @@ def build_overview(
         return facts.updated(builds)
 
     def plan(facts: "Facts") -> Plan:
-        return extend(first_day.plan_all(vms.platform, facts, facts.get(Plan), vms.plan, release), facts)
+        return extend(first_day.plan_all(vms.platform, facts, facts.get(Plan), vms.plan, release, is_drill), facts)
 
     return add_notes(replace(vms, name=name, observe=observe, plan=plan))
 

@@ -16,6 +16,8 @@ from thems_jobs.config.certificate_file import read_certificate
 from thems_jobs.core.certificate import Certificate, certificates_due
 from thems_jobs.core.facts import BackendList, Unknown
 from thems_jobs.core.plan import Plan
+from thems_jobs.core.planners.failover import drop_certificate_warning
+from thems_jobs.core.planners.first_day import plan_all
 from thems_jobs.core.planners.fleet import plan_tiers
 from thems_jobs.core.roles.balancer import NO_CERTIFICATE
 from thems_jobs.core.schema.platform import AcmeConfig, Https
@@ -71,6 +73,17 @@ def test_before_the_first_certificate_every_run_says_how_to_get_it() -> None:
     platform = replace(platform, balancing=replace(platform.balancing, https=Https(acme=AcmeConfig("key"))))
     facts = seeing(sound_facts(platform), certificates={"shop-balancer-1": None})
     assert NO_CERTIFICATE in plan_tiers(platform, facts, {}).warnings
+    assert NO_CERTIFICATE not in drop_certificate_warning(plan_tiers(platform, facts, {})).warnings
+
+
+@pytest.mark.parametrize("is_drill", [False, True])
+def test_a_drill_plans_a_self_signed_certificate_and_leaves_dns_alone(is_drill: bool) -> None:
+    platform = make_platform()
+    platform = replace(platform, balancing=replace(platform.balancing, https=Https(acme=AcmeConfig("key"))))
+    facts = seeing(sound_facts(platform), certificates={"shop-lb-1": None})
+    plan = plan_all(platform, facts, Plan(), lambda _: Plan(), "", is_drill)
+    assert {"self-signed" in change.why for change in plan.changes if change.kind == "certify"} == {is_drill}
+    assert ("must lead to" in " ".join(plan.notes)) is not is_drill
 
 
 def test_renewal_is_due_before_expiry_and_for_missing_domains() -> None:

@@ -12,7 +12,6 @@ from thems_jobs.core.shop.deploy import DATABASE
 from thems_jobs.core.times import format_local_iso
 
 NO_HISTORY = "The replica does not name the live release: deploy the shop afterwards with thems-jobs wordpress-update."
-SELF_SIGNED = "gets a self-signed certificate"
 RESUMED = "An earlier run has begun the restore. The steps that it has finished are skipped."
 
 
@@ -76,17 +75,13 @@ def extend_plan(platform: Platform, whole: Plan, record: Record, point: Recovery
     restore = [Step(action, DATABASE) for action in (Action.REPLAY, Action.RESTORE_DB, Action.REOPEN)]
     restore += [] if is_drill else [Step(Action.BACKUP, DATABASE)]
     whole = Plan() if is_restoring(record) else whole
-    whole = _leave_dns_alone(whole) if is_drill else whole
     vms = replace(whole, notes=tuple(note for note in whole.notes if not note.startswith("In this order")))
     return append_steps(vms, [*copy, *restore], notes)
 
 
-def _leave_dns_alone(plan: Plan) -> Plan:
-    """Return a drill's plan without the advice to point the shop's domains to this site."""
-    changes = (replace(one, why=SELF_SIGNED) if one.kind == "certify" else one for one in plan.changes)
-    notes = (note for note in plan.notes if not note.startswith("For the certificate"))
-    warnings = (text for text in plan.warnings if text != NO_CERTIFICATE)
-    return replace(plan, changes=tuple(changes), notes=tuple(notes), warnings=tuple(warnings))
+def drop_certificate_warning(plan: Plan) -> Plan:
+    """Return a drill's plan without the advice to issue a certificate, which needs the domains' DNS."""
+    return replace(plan, warnings=tuple(text for text in plan.warnings if text != NO_CERTIFICATE))
 
 
 def describe_end(platform: Platform, state: FailoverState, has_certificate: bool, is_open: bool) -> list[str]:

@@ -36,7 +36,14 @@ def assume_templates(
     return replace(facts, templates=templates)
 
 
-def plan_all(platform: Platform, facts: Facts, builds: Plan, plan_vms: Callable[[Facts], Plan], release: str) -> Plan:
+def plan_all(
+    platform: Platform,
+    facts: Facts,
+    builds: Plan,
+    plan_vms: Callable[[Facts], Plan],
+    release: str,
+    is_drill: bool = False,
+) -> Plan:
     """Return all stages as one plan. `facts` assume the templates of `builds`; `release` is the one to serve, or ""."""
     if builds.refusals:  # the other refusals would be consequences
         return builds
@@ -45,7 +52,7 @@ def plan_all(platform: Platform, facts: Facts, builds: Plan, plan_vms: Callable[
     vms = plan_vms(facts)
     after = facts if vms.refusals else predict_plan(platform, facts, vms)
     stages = {
-        "templates": builds, "VMs": vms, "certificate": _plan_certificate(platform, facts, after),
+        "templates": builds, "VMs": vms, "certificate": _plan_certificate(platform, facts, after, is_drill),
         "shop": _plan_shop(platform, facts, after, release),
     }  # fmt: skip
     names = [name for name, stage in stages.items() if stage.steps]
@@ -66,16 +73,18 @@ def _list_serving(facts: Facts, tier: str) -> list[str]:
     return [machine.name for machine in facts.list_machines(tier) if machine.phase is Phase.SERVING]
 
 
-def _plan_certificate(platform: Platform, facts: Facts, after: Facts) -> Plan:
+def _plan_certificate(platform: Platform, facts: Facts, after: Facts, is_drill: bool) -> Plan:
+    """Plan the ACME certificate. In a drill, DNS points to production, so the certificate is self-signed."""
     https, domains = platform.balancing.https, list_certificate_domains(platform)
     if https is None or https.acme is None:
         return Plan()
     installed, names = facts.get(BalancerFacts).certificates, _list_serving(after, platform.balancing.balancer_tier)
     due = [name for name in names if name in certificates_due(installed, domains, facts.at) or not installed]
     note = f"For the certificate, {' and '.join(domains)} must lead to {platform.balancing.vip} from the Internet."
+    why = "gets a self-signed certificate" if is_drill else "gets the certificate"
     return Plan(
-        chain(Step(Action.ISSUE_CERTIFICATE, name) for name in due), notes=(note,) if due else (),
-        changes=tuple(Change("certify", name, after.machines[name].node, "gets the certificate") for name in due),
+        chain(Step(Action.ISSUE_CERTIFICATE, name) for name in due), notes=(note,) if due and not is_drill else (),
+        changes=tuple(Change("certify", name, after.machines[name].node, why) for name in due),
     )  # fmt: skip
 
 

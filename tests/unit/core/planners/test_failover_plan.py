@@ -8,11 +8,10 @@ import pytest
 from tests.support.platform_files import whole_example
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core import record
-from thems_jobs.core.plan import Action, Change, Plan, Refusal
+from thems_jobs.core.plan import Action, Plan, Refusal
 from thems_jobs.core.planners import failover
 from thems_jobs.core.planners.failover import RecoveryPoint
 from thems_jobs.core.record import FailoverState, Record, ReleaseState
-from thems_jobs.core.roles.balancer import NO_CERTIFICATE
 from thems_jobs.core.roles.database.facts import Backup, Position
 from thems_jobs.core.roles.database.replay import Target, find_start
 from thems_jobs.core.schema.platform import Platform
@@ -72,16 +71,6 @@ def test_a_drill_has_no_edges_and_alerts_nobody(platform: Platform) -> None:
     assert own.zabbix
     assert (own.edges, own.zabbix.telegram, own.zabbix.watchdog_email) == (None, None, "")
     assert failover.isolate(external).zabbix is None
-
-
-def test_a_drill_does_not_advise_changing_dns(platform: Platform) -> None:
-    note = "For the certificate, shop.example must lead to 10.0.0.1 from the Internet."
-    whole = Plan(changes=(Change("certify", "shop-lb-1", "pve1", "gets the certificate"),), notes=(note,))
-    whole = replace(whole, warnings=(NO_CERTIFICATE,))
-    real, drill = (failover.extend_plan(platform, whole, Record(), POINT, is_drill) for is_drill in (False, True))
-    assert (note in real.notes, note in drill.notes) == (True, False)
-    assert (real.warnings, drill.warnings) == ((NO_CERTIFICATE,), ())
-    assert "self-signed" in drill.changes[0].why
 
 
 def test_the_end_names_rto_rpo_and_what_remains(platform: Platform) -> None:
