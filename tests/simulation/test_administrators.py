@@ -155,6 +155,17 @@ def test_status_notices_a_slow_template_and_a_clone_that_starts_at_boot(in_pool:
     assert scale_for_gala(schedule).exit is ExitCode.OK
 
 
+def test_a_clone_that_cannot_be_read_is_not_as_declared_and_blocks_nothing() -> None:
+    schedule = begin()
+    vm = schedule.in_use("web")[0]
+    clone = Vm(5000, "copy", vm.node, "", vm.description, vm.tags)
+    schedule.world.vms[clone.vmid], schedule.monitor.foreign[clone.vmid] = clone, clone.state()
+    assert "as declared" in read_status(schedule)
+    schedule.world.unreadable.add(clone.vmid)
+    assert "as declared" not in read_status(schedule)
+    assert scale_for_gala(schedule).exit is ExitCode.OK
+
+
 def test_a_rollback_waits_for_the_backup_of_a_template() -> None:
     schedule = begin()
     done(schedule)

@@ -126,6 +126,7 @@ class World:
         self.vms: dict[int, Vm] = {}
         self.tasks: dict[str, Task] = {}
         self.offline: set[str] = set()
+        self.unreadable = set[int]()  # VMIDs whose configuration times out
         self.hidden: set[str] = set()  # IP addresses whose SSH port does not respond to probes
         self.half: dict[str, NodeDegradation] = {}  # degraded nodes; their VMs keep running
         self.memory_mib = dict.fromkeys(platform.proxmox.nodes, 65536)
@@ -321,6 +322,8 @@ class Cluster:
         if vm is None or vm.node != node or vm.kind != "qemu":
             return None
         self._reach(node)
+        if vmid in self.world.unreadable:
+            raise Unreachable("Proxmox API", f"no answer from {node}.")
         options = {
             **vm.options,
             "name": vm.name,

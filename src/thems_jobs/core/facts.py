@@ -243,6 +243,7 @@ class UnmanagedVm:
     tier: str = ""  # it lacks a valid stamp, but has the pool, name and VMID of a VM of this tier
     remedy: str = ""  # set if its tags also show that its stamp was damaged or deleted
     clone_of: str = ""  # the managed VM whose IP address it uses, or will after a reboot
+    is_unread: bool = False  # it has the platform's tag, but Proxmox did not return its configuration
     blocks: bool = True  # False for a stopped clone outside the platform's ranges
 
 

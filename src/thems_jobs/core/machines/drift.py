@@ -124,6 +124,11 @@ def find_drift(platform: Platform, facts: Facts, usages: TierUsages) -> dict[str
     for vm in (vm for vm in facts.unmanaged_vms if vm.clone_of):
         fact = f"VM {vm.vmid} ({vm.name}) is a clone of {vm.clone_of} with its IP address, and runs or starts at boot"
         found[f"VM {vm.vmid} clone"] = f"{fact}. Disconnect its NIC in Proxmox"
+    for vm in (vm for vm in facts.unmanaged_vms if vm.is_unread):
+        fact = (
+            f"VM {vm.vmid} ({vm.name}) has the tag thems and cannot be read, so it may be a clone with our IP address"
+        )
+        found[f"VM {vm.vmid} clone"] = f"{fact}. Check its NIC in Proxmox"
     return found
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from thems_jobs.clients.proxmox import VmConfig, VmRow
 from thems_jobs.clients.ssh import Ssh
+from thems_jobs.clock import SystemClock
 from thems_jobs.core.checks import Check, report_next_step, report_unknown, run_guarded
 from thems_jobs.core.facts import Facts, Machine, Phase, UnmanagedVm
 from thems_jobs.core.humanize import format_count, format_mib
@@ -187,7 +188,7 @@ def check_moved_vms(managed: Mapping[str, Machine], configs: Mapping[VmRow, VmCo
 
 def _check_drift(view: View, managed: Mapping[str, Machine]) -> Iterator[Check]:
     """Warn of the placement and the settings that `status` reports as drift."""
-    clones = find_outside_clones(view.platform, view.proxmox, view.resources)
+    clones = find_outside_clones(view.platform, view.proxmox, view.resources, SystemClock())
     facts = Facts(0.0, Record(), machines=managed, unmanaged_vms=tuple(clones))
     for subject, text in find_drift(view.platform, facts, compute_tier_usages(view.platform, facts)).items():
         measured, _, remedy = text.rpartition(". ")

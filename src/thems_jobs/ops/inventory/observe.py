@@ -123,7 +123,7 @@ def _observe_all(
         at=clients.clock.now(),
         record=known,
         machines=add_backup_jobs(machines, _read_backup_jobs(clients) if before is None and roles is None else {}),
-        unmanaged_vms=(*unmanaged, *find_outside_clones(platform, proxmox, resources)),
+        unmanaged_vms=(*unmanaged, *find_outside_clones(platform, proxmox, resources, clients.clock)),
         unreachable_vms=mark_running(platform, unreachable, list_responding(before.taken_addresses) if before else ()),
         orphaned_vms=tuple(orphaned),
         nodes=compute_other_usage(resources, machines.values()),

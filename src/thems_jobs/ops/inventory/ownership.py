@@ -1,10 +1,10 @@
 """Classification of a cluster's VMs as managed, unmanaged or orphaned."""
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
 from thems_jobs.clients.proxmox import Proxmox, Resources, VmConfig, VmRow
+from thems_jobs.clock import Clock
 from thems_jobs.core.facts import IDLE, SWITCHED_OFF, Machine, Node, Phase, Stamp, Unknown, UnmanagedVm
 from thems_jobs.core.machines.drift import find_original, list_additions, list_hazards, list_switched_off
 from thems_jobs.core.machines.identity import (
@@ -187,21 +187,29 @@ def is_stopped_clone(platform: Platform, row: VmRow, stamp: Stamp | None) -> boo
     return is_clone and row.status == "stopped" and not resembles_managed_vm(platform, row.vmid, row.name, row.pool, ())
 
 
-def find_outside_clones(platform: Platform, proxmox: Proxmox, resources: Resources) -> Iterator[UnmanagedVm]:
-    """Yield the clones outside the pool that use the IP address of a managed VM, or will when their node boots.
+def find_outside_clones(platform: Platform, proxmox: Proxmox, resources: Resources, clock: Clock) -> list[UnmanagedVm]:
+    """Return the clones outside the pool that use the IP address of a managed VM, or will when their node boots.
 
-    A VM that cannot be read is skipped, so that it cannot block a run.
+    A VM that has the tag but cannot be read is returned as `is_unread`. None of them blocks a run.
     """
+
+    def inspect(row: VmRow) -> UnmanagedVm | None:
+        found = UnmanagedVm(row.vmid, row.name, row.pool, "it is a clone", blocks=False)
+        try:
+            config = proxmox.fetch_config(row.node, row.vmid)
+        except ThemsError:
+            return replace(found, why="it cannot be read", is_unread=True)
+        if config is None:
+            return None
+        original = find_original(
+            platform, row.vmid, read_stamp(config.description), config.options, row.status == "running"
+        )
+        return replace(found, clone_of=original) if original else None
+
     reachable = {node.name for node in resources.nodes.values() if node.is_reachable}
-    for row in resources.vms:
-        is_tagged = "thems" in row.tags and row.kind == "qemu" and not row.template and row.node in reachable
-        if not is_tagged or resembles_managed_vm(platform, row.vmid, row.name, row.pool, row.tags):
-            continue
-        with suppress(ThemsError):
-            if config := proxmox.fetch_config(row.node, row.vmid):
-                stamp = read_stamp(config.description)
-                if original := find_original(platform, row.vmid, stamp, config.options, row.status == "running"):
-                    yield UnmanagedVm(row.vmid, row.name, row.pool, "it is a clone", clone_of=original, blocks=False)
+    tagged = [vm for vm in resources.vms if "thems" in vm.tags and vm.kind == "qemu" and not vm.template]
+    rows = [vm for vm in tagged if not resembles_managed_vm(platform, vm.vmid, vm.name, vm.pool, vm.tags)]
+    return [vm for vm in clock.map_parallel(inspect, [row for row in rows if row.node in reachable]) if vm]
 
 
 def _only_renamed(platform: Platform, row: VmRow, stamp: Stamp) -> bool:
