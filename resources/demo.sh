@@ -27,12 +27,13 @@ show_progress() {
 }
 
 # Run a command with its output in the log and in $OUT/last.txt. If it fails, show the end of that and stop.
+# The exit code $TOLERATED is no failure.
 quietly() {
     local code=0
     printf '\n$ %s\n' "$*" >>"$LOG"
     COLUMNS=500 PYTHONUNBUFFERED=1 "$@" </dev/null 2>&1 | tee -a "$LOG" "$OUT/last.txt.new" | show_progress || code=$?
     mv "$OUT/last.txt.new" "$OUT/last.txt"
-    [ "$code" = 0 ] && return
+    [[ $code = 0 || $code = "${TOLERATED:-}" ]] && return
     tail -n 15 "$OUT/last.txt"
     echo "The demo has stopped: that command exited with $code. All output is in $LOG. To continue, run it again."
     exit "$code"
@@ -56,8 +57,8 @@ show_reads() {
     rm -f "$OUT/reads.stop"
     thems-jobs lab traffic --count 4 --pause 0.1 --slow-count 0 --seconds 60 --stop-file "$OUT/reads.stop" >>"$LOG" 2>&1 &
     local browsing=$!
-    run thems-jobs status
-    show reads
+    TOLERATED=5 run thems-jobs status # on a busy host, it warns of slow pages
+    show 'reads|Customers'
     touch "$OUT/reads.stop"
     wait "$browsing" || { echo "Some requests have failed. See $LOG."; exit 5; }
 }
