@@ -1,36 +1,24 @@
 """The public certificate of a load balancer, whose files and programs are on the local host."""
 
-import os
 import ssl
 from pathlib import Path
 
 import pytest
 import trustme
 
+from tests.support.local_ssh import connect_locally
 from thems_jobs.clients import certificates
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.config.certificate_file import read_certificate
 
 VM = ("shop-balancer-1", "192.0.2.1")
-PROGRAMS = {
-    "ssh": """for last; do :; done; exec sh -c "$(printf %s "$last" | sed 's#/etc/haproxy#HOME#g')\"""",
-    "sudo": 'exec "$@"',
-    "systemctl": "",
-}
 
 
 @pytest.fixture
 def ssh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Ssh:
-    for folder in ("bin", "certificates", "thems"):
+    for folder in ("certificates", "thems"):
         (tmp_path / folder).mkdir()
-    for name, text in PROGRAMS.items():
-        (tmp_path / "bin" / name).write_text(f"#!/bin/sh\n{text.replace('HOME', str(tmp_path))}\n")
-        (tmp_path / "bin" / name).chmod(0o755)
-    (tmp_path / "key").write_text("a key")
-    monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{os.environ['PATH']}")
-    ssh = Ssh("thems", tmp_path / "key", tmp_path)
-    ssh.trust_host_keys({VM[1]: "ssh-ed25519 AAAA"})
-    return ssh
+    return connect_locally(tmp_path, monkeypatch, VM[1], {"/etc/haproxy": tmp_path})
 
 
 def test_the_certificate_of_a_drill_works_but_counts_as_none(ssh: Ssh, tmp_path: Path) -> None:

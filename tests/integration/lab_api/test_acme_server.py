@@ -68,3 +68,11 @@ def test_it_issues_the_certificate_that_the_platform_file_asks_for(layout: LabLa
         (layout.directory / "shop.pem").write_text(pool.submit(get).result())
     assert read_certificate(layout.directory / "shop.pem").names == ("shop.localhost",)
     assert "BEGIN CERTIFICATE" in acme_server.get_root_certificate_path(layout).read_text()
+
+
+def test_it_outlives_the_terminal_that_started_it(layout: LabLayout) -> None:
+    """A terminal that closes sends SIGHUP to its session."""
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(acme_server.start, layout).result()
+    search = ["pgrep", "--ns", str(layout.netns.readlink().parts[2]), "--nslist", "net", "--exact", "pebble"]
+    assert os.getsid(int(subprocess.check_output(search))) != os.getsid(0)

@@ -12,14 +12,11 @@ from pathlib import Path
 import pytest
 import yaml
 
+from tests.support.local_ssh import connect_locally
 from thems_jobs import resources
 from thems_jobs.clients.certificates import fetch_earliest_expiry
-from thems_jobs.clients.ssh import Ssh
 
 DAY_S = 86400
-SSH = """#!/bin/sh
-while [ "$1" != -- ]; do shift; done; exec sh -c "$(echo "$2" | sed "s#/var/lib/thems/certificates#LINKS#g")"
-"""
 PLAYBOOK = Path(__file__).parents[1] / "playbooks" / "certify.yml"
 ADDRESS = "192.0.2.161"
 NEW_KEY = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
@@ -128,14 +125,7 @@ def test_the_earliest_certificate_expiry_of_a_vm_is_reported(
     folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Every certificate from a platform CA counts, for any role."""
-    (tmp_path / "bin").mkdir()
-    for name, text in {"ssh": SSH.replace("LINKS", str(folder / "links")), "sudo": '#!/bin/sh\nexec "$@"\n'}.items():
-        (tmp_path / "bin" / name).write_text(text)
-        (tmp_path / "bin" / name).chmod(0o755)
-    (tmp_path / "key").write_text("a key")
-    monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{os.environ['PATH']}")
-    ssh = Ssh("thems", tmp_path / "key", tmp_path)
-    ssh.trust_host_keys({ADDRESS: "ssh-ed25519 AAAA"})
+    ssh = connect_locally(tmp_path, monkeypatch, ADDRESS, {"/var/lib/thems/certificates": folder / "links"})
     assert fetch_earliest_expiry(ssh, ADDRESS) == 0, "the VM has no certificate yet"
     certify(folder)
     years = fetch_earliest_expiry(ssh, ADDRESS) - time.time()
