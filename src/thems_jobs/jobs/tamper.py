@@ -27,7 +27,7 @@ from thems_jobs.core.tamper.baseline import (
     format_baseline,
     parse_baseline,
 )
-from thems_jobs.core.tamper.scripts import list_scripts
+from thems_jobs.core.tamper.scripts import find_stored_scripts, list_scripts
 from thems_jobs.core.tamper.settings import read_settings
 from thems_jobs.core.times import format_time
 from thems_jobs.errors import ThemsError, Transient, UsageError
@@ -81,7 +81,8 @@ def check(platform: Platform, clients: Clients, record: Record, memory: Path) ->
     scripts, gap = _read_checkout(platform, clients, record, path)
     before = stored or Baseline(shop, prefix, release, settings, has_scripts=False, checked_at=now)
     before = replace(before, checked_at=max(before.checked_at, _recall(memory)))
-    baseline = compare(before, settings, scripts, release, now)
+    in_database = _read_stored_scripts(platform, prefix) if scripts and release != before.release else ()
+    baseline = compare(before, settings, scripts, release, now, in_database)
     if baseline != stored and read_baseline(clients)[0] == last:  # or it would undo an accept
         journal.append(TAMPER, clients.clock.now(), "check", format_baseline(baseline))
     if not gap:
@@ -149,6 +150,12 @@ def _read_checkout(platform: Platform, clients: Clients, record: Record, path: s
     if is_deploying or later.delivered.release != record.delivered.release:
         return None, "a run is changing the release or the data"
     return {f"{SCRIPT}on {onward}": frozenset({"the page redirects there"})} if onward else list_scripts(html, url), ""
+
+
+def _read_stored_scripts(platform: Platform, prefix: str) -> set[str]:
+    assert platform.shop  # noqa: S101 - validated
+    with connect_as_shop(platform, QUERY_S) as database:
+        return find_stored_scripts(partial(query_tables, database), prefix, platform.shop.url)
 
 
 def _is_leased(record: Record, clients: Clients) -> bool:

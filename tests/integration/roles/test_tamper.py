@@ -7,12 +7,12 @@ import pymysql
 import pytest
 
 from tests.support.loopback_shop import LoopbackShop, loopback_shop
-from tests.support.tampering import CAROL, CHANGES, ORDINARY_WORK, WITHOUT_WOOCOMMERCE, build_hack
+from tests.support.tampering import ADD_TO_CHECKOUT, CAROL, CHANGES, ORDINARY_WORK, WITHOUT_WOOCOMMERCE, build_hack
 from tests.support.woocommerce import WOOCOMMERCE
 from thems_jobs.clients.http_check import WebCheck
 from thems_jobs.clients.mysql.shop_database import ShopDatabase
 from thems_jobs.core.tamper.baseline import Baseline, accept, compare, format_baseline, parse_baseline
-from thems_jobs.core.tamper.scripts import list_scripts
+from thems_jobs.core.tamper.scripts import find_stored_scripts, list_scripts
 from thems_jobs.core.tamper.settings import read_settings
 from thems_jobs.jobs.tamper import find_checkout, query_tables
 
@@ -26,18 +26,20 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LoopbackShop]:
         yield shop
 
 
-def check(shop: LoopbackShop, baseline: Baseline | None = None) -> Baseline:
+def check(shop: LoopbackShop, baseline: Baseline | None = None, release: str = "release") -> Baseline:
     login = {"host": "127.0.0.1", "user": "shop", "password": "secret", "database": "shop"}
     with pymysql.Connection(
         port=shop.database_port, use_unicode=False, conv={}, autocommit=True, **login
     ) as connection:
         database = ShopDatabase(connection)
         settings, path = read_settings(partial(query_tables, database), "wp_"), find_checkout(database, "wp_")
+        stored = find_stored_scripts(partial(query_tables, database), "wp_", shop.address)
     assert settings
     html, _ = WebCheck().fetch_page("shop", "127.0.0.1", shop.port, path, shop.address, encrypted=False)
     assert not WOOCOMMERCE or "wp-block-woocommerce-checkout" in html
     before = baseline or Baseline("", "wp_", "release", settings, has_scripts=False)
-    return parse_baseline(format_baseline(compare(before, settings, list_scripts(html, shop.address), "release", 1)))
+    scripts = list_scripts(html, shop.address)
+    return parse_baseline(format_baseline(compare(before, settings, scripts, release, 1, stored)))
 
 
 def test_each_change_of_a_hacked_plugin_is_reported_once_and_ordinary_work_is_not(shop: LoopbackShop) -> None:
@@ -53,6 +55,13 @@ def test_each_change_of_a_hacked_plugin_is_reported_once_and_ordinary_work_is_no
     baseline = accept(baseline, [change.id for change in baseline.changes])
     shop.php(ORDINARY_WORK)
     assert check(shop, baseline).changes == ()
+
+
+def test_a_script_that_enters_the_database_during_a_deployment_is_reported(shop: LoopbackShop) -> None:
+    baseline = check(shop)
+    shop.php(ADD_TO_CHECKOUT + "add_to_checkout('<script src=https://late.example.net/a.js></script>');")
+    (change,) = check(shop, baseline, "the next release").changes
+    assert "late.example.net" in change.subject
 
 
 @pytest.mark.woocommerce

@@ -66,11 +66,19 @@ def compute_digest(*texts: object) -> str:
     return hashlib.sha256(json.dumps(texts, sort_keys=True).encode()).hexdigest()[:16]
 
 
-def compare(baseline: Baseline, settings: Snapshot, scripts: Snapshot | None, release: str, now: float) -> Baseline:
+def compare(
+    baseline: Baseline,
+    settings: Snapshot,
+    scripts: Snapshot | None,
+    release: str,
+    now: float,
+    stored: Collection[str] = (),
+) -> Baseline:
     """Return the baseline with the changes in a new observation.
 
     `scripts` is None if the checkout page was not read. Its first reading with a new `release` accepts new scripts
-    and roles, unless they were reported before. Scripts stay accepted until then, because some come and go.
+    and roles, unless they were reported before or are `stored` in the database. Scripts stay accepted until then,
+    because some come and go.
     """
     is_deployed, seen = release != baseline.release, {**settings, **(scripts or {})}
     known, accepted, changes = {one.subject: one for one in baseline.changes}, dict[str, frozenset[str]](), []
@@ -83,7 +91,7 @@ def compare(baseline: Baseline, settings: Snapshot, scripts: Snapshot | None, re
         may_be_deployed = subject not in known and (is_script or (subject.startswith(ROLE) and old is None))
         if may_be_deployed and scripts is None:  # perhaps a deployment is under way
             continue
-        if may_be_deployed and (is_deployed or not baseline.has_scripts):
+        if may_be_deployed and ((is_deployed and subject not in stored) or not baseline.has_scripts):
             accepted[subject] = traits
         elif new := tuple(sorted(traits - (old or frozenset()))):
             accepted |= {} if old is None else {subject: old}

@@ -2,7 +2,9 @@
 
 import re
 from collections import Counter
+from collections.abc import Callable
 from html import unescape
+from typing import Any
 from urllib.parse import urljoin, urlsplit
 
 from thems_jobs.core.tamper.baseline import SCRIPT, Snapshot, compute_digest
@@ -84,6 +86,14 @@ def list_scripts(html: str, site: str) -> Snapshot:
         f"{SCRIPT}{name}": frozenset(["", *(f"occurrence {number + 1}" for number in range(1, count))])
         for name, count in found.items()
     }
+
+
+def find_stored_scripts(query: Callable[[str], list[list[Any]]], prefix: str, site: str) -> set[str]:
+    """Return the subjects of the scripts whose markup is in an option or a published post. No release brings those."""
+    places = (("option_value", "options WHERE"), ("post_content", "posts WHERE post_status = 'publish' AND"))
+    tags = f"<({'|'.join(SOURCES)})"
+    queries = (f"SELECT {column} FROM {prefix}{table} {column} REGEXP '{tags}'" for column, table in places)  # noqa: S608
+    return {subject for sql in queries for (text,) in query(sql) for subject in list_scripts(str(text), site)}
 
 
 def _name_url(url: str, site: str) -> str:

@@ -48,6 +48,10 @@ def test_neither_a_deployment_nor_an_unreadable_page_ends_a_change() -> None:
     assert compare(hacked, ANNA, CHAT | ADS, "two", 300).changes == hacked.changes != ()
 
 
+def test_a_deployment_does_not_bring_a_script_that_is_in_the_database() -> None:
+    assert list_subjects(compare(CLEAN, ANNA, CHAT | ADS, "two", 200, [*CHAT, *ADS])) == [*ADS]
+
+
 def test_an_id_accepts_only_what_was_shown() -> None:
     hacked = compare(CLEAN, ANNA | BEN, CHAT, "one", 200)
     ids, promoted = [hacked.changes[0].id], ANNA | dict.fromkeys(BEN, frozenset({"role editor", "role administrator"}))
