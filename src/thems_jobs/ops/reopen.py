@@ -12,6 +12,7 @@ from typing import Any
 from thems_jobs import resources
 from thems_jobs.clients.backups import Backups
 from thems_jobs.clients.backups.journal import RESTORES
+from thems_jobs.clients.mysql import Databases
 from thems_jobs.clients.mysql.carry_over import HELD_UNTIL, REPEATABLE_HOOKS
 from thems_jobs.clients.s3 import Objects
 from thems_jobs.core.facts import Facts, Machine
@@ -38,6 +39,7 @@ from thems_jobs.ops.shop.repository import SiteFiles
 
 SCRIPT_S = 600.0  # a note for each of thousands of orders
 CONNECT_S, POLL_S = 90.0, 2.0  # until the proxies have found the new cluster
+OLD_PASSWORD = "The restored database accepts an old password of {}. Revoke it: thems-jobs provision"  # noqa: S105
 
 
 def observe_release(clients: Clients, facts: Facts, backup: Backup) -> RecoveryFacts:
@@ -129,7 +131,14 @@ def reopen(platform: Platform, clients: Clients, facts: Facts, backup: Backup, i
             _append(backups, replace(raised, at=clients.clock.now()))
     for member in members:
         keep_shop_out(platform, clients, member, is_out=False)
-    return _open_wordpress(platform, clients, facts, is_drill) if shop.has_wordpress and has_release else []
+    warnings = _open_wordpress(platform, clients, facts, is_drill) if shop.has_wordpress and has_release else []
+    return [*warnings, *warn_of_old_passwords(require_database_clients(clients).members, member.name, member.address)]
+
+
+def warn_of_old_passwords(members: Databases, name: str, address: str) -> list[str]:
+    """Return a warning if the data is from before a rotation. Only `provision` knows that no VM needs the password."""
+    users = " and ".join(sorted(members.check_passwords(name, address).old))
+    return [OLD_PASSWORD.format(users)] if users else []
 
 
 def _read_state(backups: Backups, backup: Backup, wiped_at: float) -> carry_over.CarryOver:

@@ -19,6 +19,7 @@ from thems_jobs.clients.mysql import Databases
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.core.roles.database.facts import Member, PasswordState
 from thems_jobs.core.schema.database import Application, DatabaseCluster
+from thems_jobs.ops.reopen import warn_of_old_passwords
 
 SSH = """#!/bin/sh
 case "$*" in *" -W 127.0.0.1:"*) to="${*#* -W }"; exec socat - "TCP:${to%% *}";; esac
@@ -123,12 +124,14 @@ def test_a_password_is_changed_while_both_are_accepted(server: Server) -> None:
     assert all(server.lets_in(user, each[user]) for user in NEW for each in (OLD, NEW))
     assert not server.lets_in("thems", NEW["thems"], ssl=False)
     assert members.check_passwords(*member) == PasswordState(old=frozenset(NEW))
+    assert "an old password of shop and thems" in warn_of_old_passwords(members, *member)[0]
 
     machines.revoke_old_passwords(*member, members.passwords)
     assert [server.lets_in(user, OLD[user]) for user in OLD] == [False, False]
     assert all(server.lets_in(user, NEW[user]) for user in NEW)
     assert not server.lets_in("thems", NEW["thems"], ssl=False)
     assert members.check_passwords(*member) == PasswordState()
+    assert warn_of_old_passwords(members, *member) == []
 
 
 def test_a_restored_database_accepts_the_current_and_the_new_passwords(server: Server) -> None:
