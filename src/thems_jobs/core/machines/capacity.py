@@ -57,14 +57,15 @@ def sort_for_removal(machines: Sequence[Machine], last: Collection[str] = ()) ->
 
     First come VMs that are already draining, then those that are only reserved, never served, are down or unhealthy,
     then the rest. One that Proxmox is backing up comes last, because the run would have to wait for it. Among serving
-    VMs, one on the node with the most of them goes first, so that the others stay spread out. Ties go to the highest
-    number. What a plan does to the remaining VMs never changes this order.
+    VMs, one on the node with the most of them goes first, so that the others stay spread out. Ties go to one that an
+    administrator has added nothing to, then to the highest number. What a plan does to the remaining VMs never changes
+    this order.
     """
     placed = [machine for machine in machines if machine.phase is Phase.SERVING or machine.name in last]
     idle = [machine for machine in machines if machine.phase is not Phase.SERVING and machine.name not in last]
     order = sorted(idle, key=lambda m: (m.phase is not Phase.DRAINING, m.begun, -parse_machine_number(m.name)))
     groups = {m.name: (m.name in last, is_serving(m) and m.reachable, m.was_locked) for m in placed}
-    placed.sort(key=lambda m: (groups[m.name], -parse_machine_number(m.name)))
+    placed.sort(key=lambda m: (groups[m.name], bool(m.additions), -parse_machine_number(m.name)))
     left = Counter(machine.node for machine in placed)  # including those that go last
     on_node = dict[str, int]()  # by VM: how many its node still has when it is that node's next to go
     for machine in placed:

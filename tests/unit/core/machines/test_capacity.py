@@ -80,6 +80,12 @@ def test_of_serving_vms_one_from_the_fullest_node_is_removed_first() -> None:
     assert order(web(1, "pve1"), web(2, "pve1"), web(3, "pve1"), web(4, "pve2")) == [3, 2, 4, 1]
 
 
+def test_a_vm_with_an_administrators_additions_stays_unless_its_node_is_the_fullest() -> None:
+    added = ("place in the backup job night",)
+    assert order(web(1, "pve3"), web(2, "pve1"), web(3, "pve2", additions=added)) == [2, 1, 3]
+    assert order(web(1, additions=added), web(2, additions=added), web(3, "pve2")) == [2, 3, 1]
+
+
 def test_a_vm_that_is_removed_last_still_counts_towards_its_node() -> None:
     five = [web(1, "pve2"), web(2, "pve3"), web(3, "pve1"), web(4, "pve2"), web(5, "pve3")]
     assert order(*five) == [5, 4, 3, 2, 1]
