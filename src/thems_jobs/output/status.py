@@ -475,8 +475,8 @@ def render_summary(platform: Platform, facts: Facts, plan: Plan, shop: Health | 
         number = humanize.format_count(len(plan.steps), "step")
         advice = "a run is in progress." if facts.active_lease else "thems-jobs provision --dry-run"
         return make_text(f"{text}; {number} from its declared state: {advice}", "bold yellow")
-    if facts.unreachable_vms:
-        number = humanize.format_count(len(facts.unreachable_vms), "VM")
+    if unread := len(facts.unreachable_vms) + isinstance(facts.record, Unknown):
+        number = humanize.format_count(unread, "VM")
         return make_text(f"{text}; {number} could not be read: see above.", "bold yellow")
     if differences := list_differences(platform, facts, compute_tier_usages(platform, facts)):
         number = humanize.format_count(len(differences), "difference")

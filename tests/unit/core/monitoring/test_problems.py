@@ -298,6 +298,12 @@ def test_drift_is_reported_until_it_is_repaired(changes: dict[str, Any], subject
     assert (words in said, "as declared" in said) == (True, False)
 
 
+def test_with_a_damaged_record_nothing_is_as_declared() -> None:
+    console = Console(width=300, record=True)
+    console.print(render_status(PLATFORM, replace(SOUND, record=Unknown("its Notes are no record")), Plan(), {}))
+    assert console.export_text().endswith("; 1 VM could not be read: see above.\n")
+
+
 def test_a_node_that_the_cluster_lacks_is_drift() -> None:
     platform = replace(PLATFORM, proxmox=replace(PLATFORM.proxmox, nodes=(*PLATFORM.proxmox.nodes, "pve33")))
     assert [*wrong(SOUND, platform=platform)] == ["drift: node pve33"]
@@ -331,6 +337,8 @@ def test_the_guest_agent_is_read_in_both_notations(agent: str, is_on: bool) -> N
             ("mtu", "throttle", "cache"),
         ),
         ({"freeze": "1", "kvm": "0", "bios": "ovmf"}, Phase.SERVING, ("freeze", "kvm", "bios")),
+        ({"scsi0": "a:b,ro=1", "scsihw": "lsi", "reboot": "0"}, Phase.SERVING, ("ro", "scsihw", "reboot")),
+        ({"scsi0": "a:b,ro=0", "scsihw": "virtio-scsi-pci", "vcpus": "64", "reboot": "1"}, Phase.SERVING, ()),
         ({"bios": "ovmf", "efidisk0": "a:c"}, Phase.SERVING, ()),
         ({"balloon": "16", "cpulimit": "0.1"}, Phase.SERVING, ("balloon", "cpulimit")),
         ({"virtio3": "disks:vm-1-disk-1,size=1G"}, Phase.SERVING, ("disks",)),
@@ -340,6 +348,10 @@ def test_the_guest_agent_is_read_in_both_notations(agent: str, is_on: bool) -> N
 def test_settings_that_cost_availability_are_found(options: dict[str, str], phase: Phase, found: object) -> None:
     devices = {"scsi0": "disks:vm-1-disk-0,size=8G", "ide2": "disks:vm-1-cloudinit,media=cdrom"}
     assert list_hazards(PLATFORM.tiers["lb"], Stamp("shop", "shop-lb-1", 1, "lb", phase), devices | options) == found
+
+
+def test_unplugged_vcpus_are_found() -> None:
+    assert list_hazards(replace(PLATFORM.tiers["lb"], cores=2), None, {"vcpus": "1"}) == ("vcpus",)
 
 
 def test_a_clustered_tier_needs_its_majority_on_the_other_nodes() -> None:
