@@ -53,10 +53,10 @@ def diagnose(
         words += ["--", value] if key == ARGUMENT else [f"{key}={value}"]
     environment = os.environ | ({"THEMS_PLATFORM": str(invocation.platform_file)} if invocation.platform_file else {})
     line = [sys.executable, "-u", sys.argv[0], *words]
-    lines = [
-        textwrap.fill(warning, 100, break_long_words=False, break_on_hyphens=False)
-        for warning in describe_rejected_commit()
-    ]
+    rejected = describe_rejected_commit()
+    if name == "validate":  # this directory has the last valid commit, but the question is about the latest
+        execute.raise_usage_errors(rejected)
+    lines = [textwrap.fill(warning, 100, break_long_words=False, break_on_hyphens=False) for warning in rejected]
     with subprocess.Popen(line, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
         for raw in process.stdout or ():
             lines.append(mask_credential_paths(raw.decode(errors="replace").rstrip()))

@@ -37,12 +37,13 @@ def register_recipients(platform: "Platform") -> None:
     CURRENT.recipients = Recipients(platform.name, platform.notifications) if platform.notifications else None
 
 
-def notify_outcome(outcome: "Outcome") -> None:
-    """Send a notification about a run's outcome, if one is due."""
+def notify_outcome(outcome: "Outcome", *causes: str) -> None:
+    """Send a notification about a run's outcome, if one is due. With other `causes`, it is no repeat."""
     if CURRENT.recipients:
         from thems_jobs.core import notifications
 
-        _notify(notifications.build_notification(outcome), notifications.build_problem_key(outcome))
+        key = "; ".join((notifications.build_problem_key(outcome), *causes))
+        _notify(notifications.build_notification(outcome), key)
 
 
 def notify_error(error: "ThemsError") -> None:

@@ -163,7 +163,7 @@ def _report_own_problems(
 
     code = ExitCode.OK if not problems else ExitCode.DEGRADED if has_run_all else ExitCode.HALTED
     outcome = execute.build_outcome(platform, invocation, code, " ".join(problems) or "All jobs were run.")
-    notify_outcome(outcome)
+    notify_outcome(outcome, *(text.partition(".")[0] for text in describe_rejected_commit()))  # names the commit
     if platform.logs:
         with execute.connect(platform) as (clients, _):
             run_log.log_run(platform, clients, outcome)

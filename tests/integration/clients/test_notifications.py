@@ -105,8 +105,8 @@ def test_an_invalid_url_is_reported_without_showing_it(tmp_path: Path) -> None:
     assert "telegramm" not in str(caught.value)
 
 
-def test_a_repeated_failure_of_a_scheduled_run_is_notified_once(chat: Chat, tmp_path: Path) -> None:
-    """The cluster is unreachable, so the run cannot even start."""
+def run_scheduled(chat: Chat, tmp_path: Path, *words: str, **variables: str) -> "subprocess.CompletedProcess[str]":
+    """Run a command as Jenkins does. The cluster is unreachable, so no job can even start."""
     text = without_database().replace("10.77.0.1:8006", "127.0.0.1:9").replace("reach:\n  netns: netns\n", "")
     text = text.replace("api_s: 15", "api_s: 1") + "notifications: {urls_file: messages}\n"
     (tmp_path / "platform.yaml").write_text(text)
@@ -116,10 +116,21 @@ def test_a_repeated_failure_of_a_scheduled_run_is_notified_once(chat: Chat, tmp_
         (tmp_path / name).chmod(0o600)
     (tmp_path / "messages").write_text(chat.address)
     program, report = Path(sys.executable).parent / "thems-jobs", tmp_path / "report"
-    run = [program, "scale", "--expire", "--yes", "--report-dir", report, "--platform", tmp_path / "platform.yaml"]
+    run = [program, *words, "--yes", "--report-dir", report, "--platform", tmp_path / "platform.yaml"]
     environment = {**os.environ, "XDG_STATE_HOME": str(tmp_path / "state"), "BUILD_URL": "https://jenkins/7/"}
+    return subprocess.run(run, env=environment | variables, capture_output=True, text=True, check=False)
+
+
+def test_each_invalid_commit_is_notified_once(chat: Chat, tmp_path: Path) -> None:
+    for commit in ("0a1b2c3d", "0a1b2c3d", "4e5f6a7b"):
+        run_scheduled(chat, tmp_path, "routine", "--once", THEMS_REJECTED=f"Commit {commit} is invalid. Line 3: typo.")
+    told = [message["message"].split()[1] for message in chat.got if "is invalid" in message["message"]]
+    assert told == ["0a1b2c3d", "4e5f6a7b"]
+
+
+def test_a_repeated_failure_of_a_scheduled_run_is_notified_once(chat: Chat, tmp_path: Path) -> None:
     for _ in range(2):
-        done = subprocess.run(run, env=environment, capture_output=True, text=True, check=False)
+        done = run_scheduled(chat, tmp_path, "scale", "--expire")
         assert done.returncode == 4, done.stderr
     (message,) = chat.got
     assert message["title"] == "shop: scale was refused"

@@ -109,11 +109,15 @@ def test_jobs_keep_the_last_valid_commit_and_say_so(
     if not is_rebuilt:
         launch(tmp_path, "job", "platform -")
     commit(checkout, {name: text})
+    to_report = ("--report-dir", str(tmp_path / "report"))
+    rejected = rf"Commit \w{{8}} is invalid, so the jobs use commit \w{{8}}.*{error}"
     for _ in range(2):
-        ended = launch(tmp_path, "job", "platform -", "diagnose", "validate", "--report-dir", str(tmp_path / "report"))
+        ended = launch(tmp_path, "job", "platform -", "diagnose", "explain", "no-quorum", *to_report)
         assert ended.returncode == 0, ended.stderr
-        report = " ".join((tmp_path / "report" / "report.html").read_text().split())
-        assert re.search(rf"Commit \w{{8}} is invalid, so the jobs use commit \w{{8}}.*{error}", report), report
+        assert re.search(rejected, " ".join((tmp_path / "report" / "report.html").read_text().split()))
+    assert (copy / "platform.yaml").read_text() == PLATFORM
+    assert launch(tmp_path, "job", "platform -", "diagnose", "validate", *to_report).returncode == 2
+    assert re.search(rejected, (tmp_path / "report" / "message.txt").read_text())
     (checkout / name).unlink()
     commit(checkout, valid | {"platform.yaml": f"{PLATFORM}# fixed\n"})
     assert "invalid" not in launch(tmp_path, "job", "platform -").stderr
