@@ -103,5 +103,5 @@ def _safety(plan: Plan, refusals: Sequence[Refusal]) -> str:
     gates = [gate for gate in list_gate_states(plan, refusals) if gate.checked]
     closed = [gate.title for gate in gates if gate.refusals]
     if closed:
-        return f"It is not safe yet, so it will wait until these checks pass: {', '.join(closed)}"
-    return f"It is safe: all {len(gates)} checks passed, and they are repeated along the way"
+        return f"It will wait until these checks pass: {', '.join(closed)}"
+    return f"All {len(gates)} checks passed, and they are repeated along the way"

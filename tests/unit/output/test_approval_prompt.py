@@ -18,12 +18,12 @@ def planned(outcome: Outcome) -> Outcome:
     return replace(outcome, exit=ExitCode.CHANGES, steps=(), plan=replace(outcome.plan, notes=(NOTE,)))
 
 
-def test_it_says_what_is_done_for_how_long_and_whether_it_is_safe() -> None:
+def test_it_says_what_is_done_for_how_long_and_whether_the_checks_pass() -> None:
     text = format_approval_prompt(replace(planned(sample_outcomes.done()), reason="Autumn\ngala"))
     assert text.startswith(
         "No downtime is planned. "
         "Apply this plan for anna@jenkins? Create shop-web-3, shop-web-4, shop-web-5 and shop-web-6. "
-        f"gala: web=6 until 2026-12-01 22:00 UTC. {NOTE}. It takes about 2 min, partly estimated. It is safe: all "
+        f"gala: web=6 until 2026-12-01 22:00 UTC. {NOTE}. It takes about 2 min, partly estimated. All "
     )
     assert "\n" not in text, "Jenkins shows no line breaks there"
 
@@ -66,7 +66,7 @@ def test_removals_and_warnings_are_included() -> None:
 
 def test_a_closed_gate_is_named() -> None:
     text = format_approval_prompt(planned(sample_outcomes.refused()))
-    assert "It is not safe yet" in text
+    assert "It will wait until these checks pass" in text
     assert "enough storage" in text
 
 
@@ -77,7 +77,7 @@ def test_a_changed_plan_is_prompted_for_again() -> None:
         "No downtime is planned. The platform has changed, so the approved plan is out of date. "
         "Apply this plan for anna@jenkins? Create shop-web-3"
     )
-    assert "It is safe" in format_approval_prompt(outcome)
+    assert "checks passed" in format_approval_prompt(outcome)
     assert format_approval_prompt(replace(outcome, refusals=(changed, *sample_outcomes.REFUSALS))) == ""
 
 
@@ -95,7 +95,7 @@ def test_a_plan_that_takes_no_time_says_so() -> None:
     outcome = planned(sample_outcomes.done())
     claim = replace(outcome.plan.steps[0], action=Action.CLAIM)
     only = replace(outcome, plan=replace(outcome.plan, steps=(claim,), changes=()), measured={"claim": 0.0})
-    assert f"{NOTE}. It takes a moment. It is safe" in format_approval_prompt(only)
+    assert f"{NOTE}. It takes a moment. All " in format_approval_prompt(only)
 
 
 def test_the_second_plan_of_a_command_is_prompted_for() -> None:
