@@ -76,6 +76,13 @@ class Logs:
         """Store a log entry from thems-jobs itself. Raise StepFailed or Unreachable on failure."""
         self._curl("/insert/jsonline?_stream_fields=machine,app", json.dumps(line), "application/stream+json")
 
+    def check_writable(self, answer_s: float) -> None:
+        """Insert nothing. Raise StepFailed or Unreachable if entries would be rejected.
+
+        Below its reserve of free space, VictoriaLogs answers inserts with 429, but queries and /health with 200.
+        """
+        self._curl("/insert/jsonline", "", "application/stream+json", answer_s)
+
     def forward(self, connection: socket.socket) -> None:
         """Forward a browser connection to the VictoriaLogs web UI until it closes."""
         with connection:

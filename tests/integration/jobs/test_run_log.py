@@ -14,13 +14,19 @@ from tests.support.platform_files import whole_example
 from tests.support.victorialogs_server import LogStore, clients_of, log_store
 from tests.support.waiting import eventually
 from thems_jobs.config.platform_file import read_platform
-from thems_jobs.core.facts import Counters
+from thems_jobs.core.facts import Counters, Facts
 from thems_jobs.core.humanize import format_iso
 from thems_jobs.core.logs import LogQuery, build_filter
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Refusal
+from thems_jobs.core.record import Record
 from thems_jobs.core.schema.platform import Platform
-from thems_jobs.ops.monitoring.logs import check_scheduled_runs, fetch_page_latencies, log_outcome
+from thems_jobs.ops.monitoring.logs import (
+    check_scheduled_runs,
+    fetch_page_latencies,
+    find_shipping_problems,
+    log_outcome,
+)
 
 # A web server's log with an invalid Apache configuration. Only systemd logs it as an error. The first two entries
 # and the last are irrelevant.
@@ -140,12 +146,20 @@ def test_a_run_that_a_full_log_server_rejects_is_sent_with_a_later_one(
     first, second, third = (replace(halted_at("lease"), command=f"run {n}", ended_at=now - 9 + n) for n in range(3))
     with log_store(tmp_path, monitor_free_mib=2**30) as full:
         eventually(lambda: read_metrics(full).endswith(" 1"), "VictoriaLogs does not become read-only", 30)
-        log_outcome(platform, clients_of(full, platform, tmp_path, monkeypatch), first)
+        clients = clients_of(full, platform, tmp_path, monkeypatch)
+        (problem,) = find_shipping_problems(platform, clients, Facts(now, Record()))
+        assert "read-only" in problem, "status and zabbix-sync report it"
+        print(problem)
+        log_outcome(platform, clients, first)
         full.take(())
         assert full.find("app:=thems-jobs") == []
     with log_store(tmp_path) as store:
         for outcome in (second, third):
             log_outcome(platform, clients_of(store, platform, tmp_path, monkeypatch), outcome)
+        assert (
+            find_shipping_problems(platform, clients_of(store, platform, tmp_path, monkeypatch), Facts(now, Record()))
+            == []
+        )
         store.take(())
         assert [one["command"] for one in store.find("app:=thems-jobs | sort by (_time)")] == [
             "run 0",

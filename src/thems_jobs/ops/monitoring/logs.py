@@ -113,7 +113,7 @@ def build_log_entry(outcome: Outcome) -> dict[str, str]:
 
 
 def find_shipping_problems(platform: Platform, clients: Clients, facts: Facts) -> list[str]:
-    """Return a warning for each serving VM with a log backlog, and one if the log server is unreachable."""
+    """Return a warning for each serving VM with a log backlog, and one if the log server takes no entries."""
     return [warning for warning in check_shipping(platform, clients, facts).values() if warning]
 
 
@@ -123,7 +123,9 @@ def check_shipping(platform: Platform, clients: Clients, facts: Facts) -> dict[s
         return {}
     found = dict[str, str | None]()
     try:
-        open_logs(platform, clients).find("_time:1m | limit 1", answer_s=TIMEOUT_S)
+        logs = open_logs(platform, clients)
+        logs.find("_time:1m | limit 1", answer_s=TIMEOUT_S)
+        logs.check_writable(TIMEOUT_S)
     except ThemsError as error:
         found["log server"] = f"{error.subject}: {error.detail} All VMs buffer their logs until it is back."
     machines = [m for m in facts.machines.values() if m.reachable and m.phase is Phase.SERVING]
