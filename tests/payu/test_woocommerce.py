@@ -403,8 +403,14 @@ def test_the_pay_link_collects_the_rest_of_a_total_that_was_raised(shop: Shop, p
     payu.pay(order["orderId"])
     become(shop, order, "pending")
     assert problems(shop, order) == ["total"]
-    link = shop.ask("return wc_get_order($given)->get_checkout_payment_url();", number(order))
-    assert "only for the remaining 20.00 EUR" in shop.administrator().get(link, timeout=120).text
+    unpaid = payu.orders[make_order(shop, payu, total=100)]
+    shop.ask("update_option('woocommerce_cod_settings', ['enabled' => 'yes']);")
+    link = "return wc_get_order($given)->get_checkout_payment_url();"
+    page, usual = (shop.administrator().get(shop.ask(link, number(one)), timeout=120).text for one in (order, unpaid))
+    shop.ask("delete_option('woocommerce_cod_settings');")
+    assert "only for the remaining 20.00 EUR" in page
+    assert [f'id="payment_method_{name}"' in page for name in ("thems_payu", "cod")] == [True, False]
+    assert 'id="payment_method_cod"' in usual
     shop.ask("WC()->payment_gateways()->payment_gateways()['thems_payu']->process_payment($given);", number(order))
     rest = payu.newest()
     assert (rest["totalAmount"], [line["unitPrice"] for line in rest["products"]]) == ("2000", ["2000"])

@@ -28,6 +28,7 @@ final class Buyer {
 		add_filter( 'woocommerce_thankyou_order_received_text', array( self::class, 'thanks' ), 10, 2 );
 		add_filter( 'the_content', array( self::class, 'add_notice' ), 20 );
 		add_action( 'before_woocommerce_pay_form', array( self::class, 'show_rest' ) );
+		add_filter( 'woocommerce_available_payment_gateways', array( self::class, 'limit_gateways' ) );
 	}
 
 	/**
@@ -108,6 +109,19 @@ final class Buyer {
 			/* translators: %s: an amount with its currency. */
 			wc_print_notice( esc_html( sprintf( __( 'You have paid a part of this order. PayU will ask only for the remaining %s.', 'thems-payu' ), Money::format( $rest, $order->get_currency() ) ) ), 'notice' );
 		}
+	}
+
+	/**
+	 * Offer only PayU on the payment page of a partly paid order. Any other gateway would collect the whole total.
+	 *
+	 * @param \WC_Payment_Gateway[] $gateways The available gateways, by ID.
+	 */
+	public static function limit_gateways( $gateways ) {
+		$order_id = absint( $GLOBALS['wp']->query_vars['order-pay'] ?? 0 );
+		if ( ! $order_id || ! wc_get_order( $order_id ) instanceof \WC_Order || Woo_Orders::read_ledger( $order_id )->get_rest() <= 0 ) {
+			return $gateways;
+		}
+		return array_filter( (array) $gateways, static fn( $gateway ): bool => $gateway instanceof Method_Gateway );
 	}
 
 	/**
