@@ -158,6 +158,7 @@ def test_refunds_return_at_once_and_orders_that_were_set_back_are_marked(
     staff, orders = shop.administrator(), f"{shop.url}/wp-admin/edit.php?post_type=shop_order"
     page = staff.get(orders, timeout=120).text
     assert f"#{number(shipped)}</a> (was Completed)" in page
+    assert f"#{number(refunded)}</a> (same status as before)" in page
     assert f"#{number(shipped)} [SET BACK] Ada" in page
     staff.get(html.unescape(found(r'href="([^"]*thems_restored[^"]*choice=done[^"]*)"', page)), timeout=120)
     assert "[SET BACK]" not in staff.get(orders, timeout=120).text

@@ -101,4 +101,4 @@ def describe_end(platform: Platform, state: FailoverState, has_certificate: bool
     todo += [] if has_certificate else ["Then get the certificate: thems-jobs certificate"]
     todo += ["Push this platform file, and start its backups and replication: thems-jobs jobs-sync apply"]
     result = "The shop is open at this site." if is_open else "The shop is restored, but see: thems-jobs status"
-    return [rto, f"RPO: orders after {moment} are lost.", "What remains:", *(f"  {line}" for line in todo), result]
+    return [rto, f"RPO: orders after {moment} are lost.", "What remains:", *(f"- {line}" for line in todo), result]

@@ -78,6 +78,9 @@ function render_order(int $id, string $status): string
 {
     $order = wc_get_order($id);
     $link = $order instanceof \WC_Order ? sprintf('<a href="%s">#%s</a>', esc_url($order->get_edit_order_url()), esc_html($order->get_order_number())) : "#$id";
+    if ($order instanceof \WC_Order && $order->has_status(preg_replace('/^wc-/', '', $status))) {
+        return "$link (same status as before)";
+    }
     return $link . ' (was ' . esc_html(wc_get_order_status_name($status)) . ')';
 }
 
@@ -88,7 +91,7 @@ add_action('admin_notices', static function (): void {
     $start = '<div class="notice notice-warning"><p><strong>The shop was restored to ' . wp_date('Y-m-d H:i:s', $restore['point']) . '.</strong> ';
     if ($count = count_unreconciled($restore)) {
         echo $start, "Payments that are not reconciled with PayU yet: $count. Their orders may have been paid or refunded since. ",
-            'Ship no PayU order until this notice is gone.</p></div>';
+            'Ship no PayU order until this notice is gone. If it stays, add the points of sale that were added after that time again.</p></div>';
     }
     if ($restore['orders'] && function_exists('wc_get_order')) {
         $listed = array_slice($restore['orders'], 0, MAX_LISTED, true);

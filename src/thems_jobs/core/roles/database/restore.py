@@ -156,7 +156,8 @@ def describe_leftovers(held: Mapping[str, int], books: Mapping[str, int], stays_
     if books.get("flagged"):
         found.append(f"{count(books['flagged'], 'payment needs', 'payments need')} a decision in wp-admin.")
     if books.get("unchecked"):
-        found.append(f"{count(books['unchecked'], 'payment is', 'payments are')} not reconciled yet. WP-Cron goes on.")
+        left = f"{count(books['unchecked'], 'payment is', 'payments are')} not reconciled yet. WP-Cron goes on."
+        found.append(f"{left} It needs each point of sale: add those that are newer than the recovery point again.")
     return found + ["Maintenance mode is on, as before. To open the shop: thems-jobs maintenance off"] * stays_closed
 
 
