@@ -149,17 +149,14 @@ def test_a_run_that_a_full_log_server_rejects_is_sent_with_a_later_one(
         clients = clients_of(full, platform, tmp_path, monkeypatch)
         (problem,) = find_shipping_problems(platform, clients, Facts(now, Record()))
         assert "read-only" in problem, "status and zabbix-sync report it"
-        print(problem)
         log_outcome(platform, clients, first)
         full.take(())
         assert full.find("app:=thems-jobs") == []
     with log_store(tmp_path) as store:
+        clients = clients_of(store, platform, tmp_path, monkeypatch)
         for outcome in (second, third):
-            log_outcome(platform, clients_of(store, platform, tmp_path, monkeypatch), outcome)
-        assert (
-            find_shipping_problems(platform, clients_of(store, platform, tmp_path, monkeypatch), Facts(now, Record()))
-            == []
-        )
+            log_outcome(platform, clients, outcome)
+        assert find_shipping_problems(platform, clients, Facts(now, Record())) == []
         store.take(())
         assert [one["command"] for one in store.find("app:=thems-jobs | sort by (_time)")] == [
             "run 0",
