@@ -1,8 +1,11 @@
 """One shop and one fake PayU for the whole session, because they take seconds to start."""
 
+import re
+import shutil
 from collections.abc import Iterator
 
 import pytest
+from playwright.sync_api import Page, sync_playwright
 
 from tests.payu import shops
 from tests.payu.buyers import Buyer
@@ -45,3 +48,14 @@ def in_zloty(shop: Shop) -> Iterator[None]:
     shop.ask_quickly("update_option('woocommerce_currency', 'PLN');")
     yield
     shop.ask_quickly("update_option('woocommerce_currency', 'EUR');")
+
+
+@pytest.fixture
+def page() -> Iterator[Page]:
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"), chromium_sandbox=False)
+        context = browser.new_context(viewport={"width": 1100, "height": 1100})
+        context.route(re.compile(r"^https?://(?!127\.0\.0\.1)"), lambda route: route.abort())
+        context.set_default_timeout(120_000)
+        yield context.new_page()
+        browser.close()

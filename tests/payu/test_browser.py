@@ -1,11 +1,9 @@
 """Shoppers in a real browser."""
 
 import re
-import shutil
-from collections.abc import Iterator
 
 import pytest
-from playwright.sync_api import Page, sync_playwright
+from playwright.sync_api import Page
 
 from tests.payu.buyers import product_id
 from tests.payu.fake_payu import PayU
@@ -16,17 +14,6 @@ from tests.support.woocommerce import WOOCOMMERCE
 WAY = "#radio-control-wc-payment-method-options-thems_payu"
 PERSON = {"email": "ada@example.com", "given-name": "Ada", "family-name": "Buyer", "address-line1": "Main Street 1",
           "postal-code": "10115", "address-level2": "Berlin", "name": "Ada Buyer"}  # fmt: skip
-
-
-@pytest.fixture
-def page() -> Iterator[Page]:
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"), chromium_sandbox=False)
-        context = browser.new_context(viewport={"width": 1100, "height": 1100})
-        context.route(re.compile(r"^https?://(?!127\.0\.0\.1)"), lambda route: route.abort())
-        context.set_default_timeout(120_000)
-        yield context.new_page()
-        browser.close()
 
 
 def fill_in(page: Page) -> None:

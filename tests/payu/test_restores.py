@@ -5,6 +5,7 @@ import time
 from collections.abc import Iterator
 
 import pytest
+from playwright.sync_api import Page
 
 from tests.payu.fake_payu import PayU
 from tests.payu.orders import make_order, number
@@ -44,6 +45,21 @@ def test_the_payment_of_a_lost_order_is_flagged_without_a_notification(
     result = restores.reconcile()
     assert problems(shop, payu.orders[mine]) == ["gone"]
     assert (result["flagged"] >= 1, result["unchecked"]) == (True, 0)
+
+
+def test_many_lost_payments_do_not_fill_wp_admin(shop: Shop, payu: PayU, restores: Restores, page: Page) -> None:
+    backup = restores.back_up()
+    lost = [make_order(shop, payu) for _ in range(5)]
+    for one in lost:
+        payu.pay(one)
+    restores.restore(backup)
+    restores.reconcile()
+    cookies = shop.administrator().cookies
+    page.context.add_cookies([{"name": one.name, "value": one.value or "", "url": shop.url} for one in cookies])
+    page.goto(f"{shop.url}/wp-admin/")
+    assert page.locator(".notice p:visible", has_text="(PayU: ").count() == 3
+    page.get_by_text("More PayU payments need manual review").click()
+    assert all(page.locator(".notice p:visible", has_text=one).count() == 1 for one in lost)
 
 
 def test_payu_keeps_the_only_trace_of_a_payment_that_is_lost_with_the_site(

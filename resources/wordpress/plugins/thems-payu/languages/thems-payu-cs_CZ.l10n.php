@@ -31,6 +31,7 @@ return array(
 		'Leave it empty for the standard name, in the buyer\'s language.' => 'Ponechte prázdné pro standardní název v jazyce kupujícího.',
 		'Live' => 'Ostrý',
 		'Mode' => 'Režim',
+		'More PayU payments need manual review.' => 'Další platby PayU vyžadují ruční kontrolu.',
 		'Not checked: the second key. Only a notification from PayU proves it. Pay one order; if the key is wrong, a warning appears in wp-admin after 15 minutes.' => 'Neověřeno: druhý klíč. Potvrdí ho až oznámení od PayU. Zaplaťte jednu objednávku; je-li klíč chybný, objeví se po 15 minutách v administraci varování.',
 		'Nothing was refunded. %s' => 'Nic nebylo vráceno. %s',
 		'Notifications can arrive at %s, as far as this server can tell.' => 'Oznámení mohou docházet na adresu %s, pokud to tento server může posoudit.',

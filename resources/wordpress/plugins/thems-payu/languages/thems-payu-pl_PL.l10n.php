@@ -31,6 +31,7 @@ return array(
 		'Leave it empty for the standard name, in the buyer\'s language.' => 'Zostaw puste, aby użyć standardowej nazwy w języku kupującego.',
 		'Live' => 'Produkcyjny',
 		'Mode' => 'Tryb',
+		'More PayU payments need manual review.' => 'Kolejne płatności PayU wymagają ręcznego sprawdzenia.',
 		'Not checked: the second key. Only a notification from PayU proves it. Pay one order; if the key is wrong, a warning appears in wp-admin after 15 minutes.' => 'Nie sprawdzono: drugi klucz. Potwierdza go dopiero powiadomienie z PayU. Opłać jedno zamówienie; jeśli klucz jest błędny, po 15 minutach w panelu administracyjnym pojawi się ostrzeżenie.',
 		'Nothing was refunded. %s' => 'Niczego nie zwrócono. %s',
 		'Notifications can arrive at %s, as far as this server can tell.' => 'Powiadomienia mogą docierać pod adres %s, o ile ten serwer może to ocenić.',

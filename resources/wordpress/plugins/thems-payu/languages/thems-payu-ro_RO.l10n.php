@@ -31,6 +31,7 @@ return array(
 		'Leave it empty for the standard name, in the buyer\'s language.' => 'Lăsați gol pentru numele standard, în limba cumpărătorului.',
 		'Live' => 'Producție',
 		'Mode' => 'Mod',
+		'More PayU payments need manual review.' => 'Și alte plăți PayU necesită verificare manuală.',
 		'Not checked: the second key. Only a notification from PayU proves it. Pay one order; if the key is wrong, a warning appears in wp-admin after 15 minutes.' => 'Neverificat: a doua cheie. Doar o notificare de la PayU o confirmă. Plătiți o comandă; dacă cheia este greșită, după 15 minute apare un avertisment în administrare.',
 		'Nothing was refunded. %s' => 'Nu s-a rambursat nimic. %s',
 		'Notifications can arrive at %s, as far as this server can tell.' => 'Notificările pot ajunge la %s, din câte își poate da seama acest server.',

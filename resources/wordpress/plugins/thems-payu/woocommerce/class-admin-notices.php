@@ -22,6 +22,11 @@ final class Admin_Notices {
 	private const REMOVED = 'thems_payu_removed';
 
 	/**
+	 * How many payments are shown unfolded. A restore can flag dozens, which would fill every page of wp-admin.
+	 */
+	private const UNFOLDED = 3;
+
+	/**
 	 * Register the hooks.
 	 */
 	public static function start(): void {
@@ -46,9 +51,7 @@ final class Admin_Notices {
 		}
 		self::show_removed();
 		try {
-			foreach ( Payments::with_problems() as $payment ) {
-				self::show_problem( $payment );
-			}
+			self::show_problems( Payments::with_problems() );
 			if ( Payments::are_notifications_missing() ) {
 				/* translators: %s: a link to the settings. */
 				$words = __( 'PayU\'s notifications do not reach this shop. Payments are still detected, but up to a few minutes later. The notification URL may be blocked, or the second key is wrong: %s', 'thems-payu' );
@@ -88,11 +91,27 @@ final class Admin_Notices {
 	}
 
 	/**
-	 * Show the notice for a payment that needs manual review.
+	 * Show a notice for each of the newest payments that need manual review, and one that unfolds to the rest.
+	 *
+	 * @param Payment[] $payments The payments, newest first.
+	 */
+	private static function show_problems( array $payments ): void {
+		$problems = array_map( array( self::class, 'render_problem' ), $payments );
+		$folded   = implode( '', array_splice( $problems, self::UNFOLDED ) );
+		if ( '' !== $folded ) {
+			$problems[] = '<details><summary style="cursor:pointer;padding:.5em 0"><strong>' . esc_html__( 'More PayU payments need manual review.', 'thems-payu' ) . "</strong></summary>$folded</details>";
+		}
+		foreach ( $problems as $problem ) {
+			printf( '<div class="notice notice-error">%s</div>', $problem ); // phpcs:ignore WordPress.Security.EscapeOutput -- render_problem() escapes.
+		}
+	}
+
+	/**
+	 * Return the HTML of a payment's problem, with its buttons.
 	 *
 	 * @param Payment $payment The payment.
 	 */
-	private static function show_problem( Payment $payment ): void {
+	private static function render_problem( Payment $payment ): string {
 		$order   = wc_get_order( $payment->order_id );
 		$name    = $order instanceof \WC_Order ? $order->get_order_number() : (string) ( $payment->order_id % Payments::WITHOUT_ORDER );
 		$buttons = self::render_button( $payment, 'done', __( 'Done', 'thems-payu' ) );
@@ -100,14 +119,14 @@ final class Admin_Notices {
 			/* translators: %s: an amount with its currency. */
 			$buttons = self::render_button( $payment, 'pay-back', sprintf( __( 'Pay %s back', 'thems-payu' ), Money::format( $payment->problem_units, $payment->currency ) ) ) . $buttons;
 		}
-		printf(
-			'<div class="notice notice-error"><p><strong><a%s>%s</a></strong> %s %s</p><p>%s</p></div>',
+		return sprintf(
+			'<p><strong><a%s>%s</a></strong> %s %s</p><p>%s</p>',
 			$order instanceof \WC_Order ? ' href="' . esc_url( $order->get_edit_order_url() ) . '"' : '',
 			/* translators: %s: the order's number. */
 			esc_html( ( $payment->is_test() ? '[TEST] ' : '' ) . sprintf( __( 'Order %s:', 'thems-payu' ), $name ) ),
 			esc_html( Problems::describe( $payment ) ),
 			esc_html( '' === $payment->payu_id ? '' : "(PayU: $payment->payu_id)" ),
-			$buttons // phpcs:ignore WordPress.Security.EscapeOutput -- render_button() escapes.
+			$buttons
 		);
 	}
 

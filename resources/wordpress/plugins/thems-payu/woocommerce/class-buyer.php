@@ -118,7 +118,7 @@ final class Buyer {
 	 */
 	public static function limit_gateways( $gateways ) {
 		$order_id = absint( $GLOBALS['wp']->query_vars['order-pay'] ?? 0 );
-		if ( ! $order_id || ! wc_get_order( $order_id ) instanceof \WC_Order || Woo_Orders::read_ledger( $order_id )->get_rest() <= 0 ) {
+		if ( ! $order_id || Woo_Orders::read_ledger( $order_id )->get_rest() <= 0 ) {
 			return $gateways;
 		}
 		return array_filter( (array) $gateways, static fn( $gateway ): bool => $gateway instanceof Method_Gateway );
