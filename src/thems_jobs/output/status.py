@@ -31,7 +31,7 @@ from thems_jobs.core.record import Claim
 from thems_jobs.core.replication import SyncMarker
 from thems_jobs.core.roles import registry
 from thems_jobs.core.roles.balancer import NO_CERTIFICATE, BalancerFacts
-from thems_jobs.core.roles.database import reads
+from thems_jobs.core.roles.database import archive, reads
 from thems_jobs.core.roles.database.facts import DatabaseFacts
 from thems_jobs.core.roles.registry import compute_tier_usages
 from thems_jobs.core.runs import queue
@@ -391,6 +391,11 @@ def _retained_lines(platform: Platform, facts: Facts) -> list[Text]:
             until = format_time(max(compute_retention_end(platform, machine) for machine in kept), platform.time_zone)
             lines.append(make_text(f"{tier}: {names} retained until {until} for: thems-jobs os-rollback {tier}"))
         lines += [
+            make_text(f"retained {machine.name} is locked by Proxmox ({machine.locked})")
+            for machine in kept
+            if machine.is_locked_by_proxmox
+        ]
+        lines += [
             make_text(f"{machine.name} is retained for rollback but running: stop it, or it is never removed", "yellow")
             for machine in kept
             if machine.running and not machine.is_locked_by_proxmox
@@ -456,6 +461,13 @@ def _record_lines(platform: Platform, facts: Facts) -> list[Text]:
     return lines
 
 
+def _count_unread_vms(facts: Facts) -> int:
+    """Count the VMs whose configuration, record or binlog archiver could not be read."""
+    status = facts.get(archive.ArchiveFacts).status
+    archivers = status.problems.values() if isinstance(status, archive.ArchiveStatus) else ()
+    return len(facts.unreachable_vms) + sum(isinstance(one, Unknown) for one in (facts.record, *archivers))
+
+
 def render_summary(platform: Platform, facts: Facts, plan: Plan, shop: Health | None, gaps: int) -> Text:
     """Return the last line of `status`. `plan` is that of `provision`; `gaps` counts the readiness gaps."""
     wanted = compute_targets(platform, facts)
@@ -475,7 +487,7 @@ def render_summary(platform: Platform, facts: Facts, plan: Plan, shop: Health | 
         number = humanize.format_count(len(plan.steps), "step")
         advice = "a run is in progress." if facts.active_lease else "thems-jobs provision --dry-run"
         return make_text(f"{text}; {number} from its declared state: {advice}", "bold yellow")
-    if unread := len(facts.unreachable_vms) + isinstance(facts.record, Unknown):
+    if unread := _count_unread_vms(facts):
         number = humanize.format_count(unread, "VM")
         return make_text(f"{text}; {number} could not be read: see above.", "bold yellow")
     if differences := list_differences(platform, facts, compute_tier_usages(platform, facts)):

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 from rich.console import Console
 
-from tests.support.fact_builders import seeing
+from tests.support.fact_builders import seeing, with_machine
 from tests.support.sample_database_tier import BARE, DOWN, PLATFORM, five, saved
-from thems_jobs.core.facts import BackendList, Unknown
+from thems_jobs.core.facts import BackendList, Phase, Unknown
 from thems_jobs.core.plan import Plan, Refusal
 from thems_jobs.core.planners.fleet import plan_tiers
 from thems_jobs.core.record import Record, ReleaseState
@@ -57,6 +57,14 @@ def test_the_replica_s_last_sync_is_shown() -> None:
         console.print(render_status(PLATFORM, facts, Plan(), {}, copy=copy))
         assert words in console.export_text()
         assert build_status_json(PLATFORM, facts, Plan(), {}, copy=copy)["copy"]
+
+
+def test_a_retained_vm_that_proxmox_backs_up_is_shown_without_a_warning() -> None:
+    facts = with_machine(five(), "shop-db-5", phase=Phase.KEPT, locked="backup", running=True)
+    console = Console(width=160, record=True)
+    console.print(render_status(PLATFORM, facts, Plan(), {}))
+    said = console.export_text()
+    assert ("retained shop-db-5 is locked by Proxmox (backup)" in said, "stop it" in said) == (True, False)
 
 
 def test_disk_space_warnings_are_shown() -> None:

@@ -33,6 +33,7 @@ from thems_jobs.core.plan import Action, Plan
 from thems_jobs.core.planners.fleet import plan_tiers
 from thems_jobs.core.planners.health import check_platform_health
 from thems_jobs.core.roles.balancer import BalancerFacts
+from thems_jobs.core.roles.database.archive import ArchiveFacts, ArchiveStatus
 from thems_jobs.core.roles.database.facts import DatabaseFacts
 from thems_jobs.core.roles.store import StoreFacts
 from thems_jobs.core.rules import TierUsage
@@ -298,9 +299,17 @@ def test_drift_is_reported_until_it_is_repaired(changes: dict[str, Any], subject
     assert (words in said, "as declared" in said) == (True, False)
 
 
-def test_with_a_damaged_record_nothing_is_as_declared() -> None:
+@pytest.mark.parametrize(
+    "facts",
+    [
+        replace(SOUND, record=Unknown("its Notes are no record")),
+        SOUND.updated(ArchiveFacts(ArchiveStatus(problems={"shop-db-2": Unknown("ssh: connection lost")}))),
+    ],
+    ids=["record", "archiver"],
+)
+def test_nothing_is_as_declared_after_a_failed_read(facts: Facts) -> None:
     console = Console(width=300, record=True)
-    console.print(render_status(PLATFORM, replace(SOUND, record=Unknown("its Notes are no record")), Plan(), {}))
+    console.print(render_status(PLATFORM, facts, Plan(), {}))
     assert console.export_text().endswith("; 1 VM could not be read: see above.\n")
 
 
