@@ -47,6 +47,7 @@ def test_the_payment_of_a_lost_order_is_flagged_without_a_notification(
     assert (result["flagged"] >= 1, result["unchecked"]) == (True, 0)
 
 
+@woocommerce
 def test_many_lost_payments_do_not_fill_wp_admin(shop: Shop, payu: PayU, restores: Restores, page: Page) -> None:
     backup = restores.back_up()
     lost = [make_order(shop, payu) for _ in range(5)]
