@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from thems_jobs.core.schema.platform import Platform
 
 UI_PORT = 9428
-FOLLOW_POLL_S, FOLLOW_OVERLAP_S = 2.0, 60.0  # without a log server; the overlap allows for clock differences
 NO_ZABBIX = "The platform file has no `zabbix`, so monitoring is off: see docs/how-to/monitoring.md."
 
 app = typer.Typer(rich_markup_mode=None)
@@ -45,9 +44,9 @@ def logs(
 
     Without a log server, shows the web servers' PHP errors, or with `--machine jobs` this user's audit log.
     """
-    from thems_jobs.core.logs import LogQuery, build_filter, deduplicate
+    from thems_jobs.core.logs import LogQuery, build_filter, deduplicate, parse_time
     from thems_jobs.core.times import TimeParseError, parse_duration
-    from thems_jobs.ops.monitoring.logs import open_logs
+    from thems_jobs.ops.monitoring.logs import follow_logs, open_logs
 
     platform = execute.load_platform(invocation)
     if platform.logs is None and web_ui:
@@ -69,7 +68,7 @@ def logs(
             _serve_ui(listener, server.forward, "select/vmui/")
         query = LogQuery(" ".join(text or ()), tuple(machine or ()), clock.now() - seconds, errors)
         with parsing_response("VictoriaLogs", "the log query"):
-            lines = deduplicate(server.find(build_filter(query), limit))
+            lines = deduplicate(found := server.find(build_filter(query), limit))
             _print_lines(lines, platform.time_zone, invocation.as_json)
             for name in () if lines else query.machines:
                 if not server.find(build_filter(LogQuery("", (name,), None)), 1):
@@ -77,9 +76,10 @@ def logs(
         if not follow:
             print(f"{len(lines)} entries. To browse more: thems-jobs logs --web-ui", file=sys.stderr)
             return
-        for line in server.follow(build_filter(replace(query, since=None))):
-            with parsing_response("VictoriaLogs", "the live tail"):
-                _print_lines([line], platform.time_zone, invocation.as_json)
+        with parsing_response("VictoriaLogs", "the log query"):
+            query = replace(query, since=parse_time(lines[0])) if len(found) == limit else query  # skip older ones
+            for new in follow_logs(server, clock, query, lines):
+                _print_lines(new, platform.time_zone, invocation.as_json)
 
 
 def _show_without_server(
@@ -89,6 +89,7 @@ def _show_without_server(
     from thems_jobs.core.logs import deduplicate, is_match
     from thems_jobs.core.outcome import ExitCode
     from thems_jobs.ops.chores.php_errors import fetch_php_errors, select_web_servers
+    from thems_jobs.ops.monitoring.logs import FOLLOW_OVERLAP_S, POLL_S
 
     if query.machines == ("jobs",):
         entries = deduplicate(line for line in audit.read_audit_log(platform) if is_match(line, query))
@@ -105,7 +106,7 @@ def _show_without_server(
                 break
             shown |= {*map(str, lines), *warnings}
             query = replace(query, since=max(query.since or 0, time.time() - FOLLOW_OVERLAP_S))
-            task.clients.clock.wait([], FOLLOW_POLL_S)
+            task.clients.clock.wait([], POLL_S)
         task.code = ExitCode.DEGRADED if warnings else ExitCode.OK
         task.message = f"{len(new)} entries in the web servers' error logs."
         print(f"{task.message} All other logs need a log server: docs/how-to/logs.md", file=sys.stderr)

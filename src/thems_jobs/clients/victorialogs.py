@@ -10,7 +10,7 @@ from thems_jobs.errors import StepFailed, expect, parsing_response
 
 if TYPE_CHECKING:
     import socket
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Mapping
 
     from thems_jobs.clients.ssh import Ssh
     from thems_jobs.core.logs import Line
@@ -47,7 +47,7 @@ class Logs:
         """Run a LogsQL query and return its entries, at most the newest `most`. Raise StepFailed or Unreachable."""
         limit = {"limit": most} if most else {}
         output = self._curl("/select/logsql/query", urlencode({"query": query, **limit}), answer_s=answer_s)
-        return [self._parse_line(line, "query") for line in output.split("\n") if line]
+        return [self._parse_line(line) for line in output.split("\n") if line]
 
     def render_goaccess(self, query: str, zone: str) -> str:
         """Return the GoAccess HTML report for an access log query, in time zone `zone`; "" if nothing matches.
@@ -60,17 +60,6 @@ class Logs:
             output = " ".join(done.error.split())[-300:]
             raise StepFailed(self.name, f"GoAccess failed: {output}")
         return done.output
-
-    def follow(self, query: str) -> Iterator[Line]:
-        """Yield new entries that match a query as they arrive (live tail)."""
-        url = f"{self._store}/select/logsql/tail?{urlencode({'query': query})}"
-        process = self.ssh.spawn(self.address, ["curl", "--silent", "--no-buffer", url])
-        assert process.stdout  # noqa: S101 (for the type checker: stdout is a pipe)
-        try:
-            for line in process.stdout:
-                yield self._parse_line(line, "tail")
-        finally:
-            process.kill()
 
     def write(self, line: Mapping[str, str]) -> None:
         """Store a log entry from thems-jobs itself. Raise StepFailed or Unreachable on failure."""
@@ -88,9 +77,9 @@ class Logs:
         with connection:
             self.ssh.forward(self.address, UI_PORT, connection)
 
-    def _parse_line(self, text: str | bytes, endpoint: str) -> Line:
+    def _parse_line(self, text: str) -> Line:
         """Parse one response line, a JSON object of strings. Raise StepFailed if it is malformed."""
-        with parsing_response(self.name, f"VictoriaLogs' /select/logsql/{endpoint}", StepFailed):
+        with parsing_response(self.name, "VictoriaLogs' /select/logsql/query", StepFailed):
             return {field: expect(value, str) for field, value in json.loads(text).items()}
 
     def _curl(

@@ -53,9 +53,14 @@ def build_filter(wanted: LogQuery) -> str:
     return " ".join(filters)
 
 
+def parse_time(line: Line) -> float:
+    """Return an entry's Unix time."""
+    return datetime.fromisoformat(line["_time"]).timestamp()
+
+
 def is_match(line: Line, wanted: LogQuery) -> bool:
     """Return whether an entry that is not on a log server meets the criteria, apart from `machines`."""
-    is_recent = datetime.fromisoformat(line["_time"]).timestamp() >= (wanted.since or 0)
+    is_recent = parse_time(line) >= (wanted.since or 0)
     has_words = all(word in line["_msg"].lower() for word in wanted.text.lower().split())
     return is_recent and has_words and (is_error(line) or not wanted.errors)
 
@@ -71,7 +76,7 @@ def build_errors_query(machines: Iterable[str], since: float) -> str:
 
 def build_context_query(line: Line) -> str:
     """Return the query for an entry and those just before it: a service logs the cause before systemd reports it."""
-    at = datetime.fromisoformat(line["_time"]).timestamp()
+    at = parse_time(line)
     return f"_time:[{format_iso(at - CAUSE_S)}, {line['_time']}] {{machine={_quoted(line['machine'])},{NOISE_FILTER}}}"
 
 

@@ -211,7 +211,6 @@ SCRIPTS: list[tuple[str, object, Callable[[Ssh], object]]] = [
         lambda s: GaleraMachines(s).start_staging_database(*VM, "shop", NO_FILE),
     ),
     ("/select/logsql/query", {"_msg": "text"}, lambda s: Logs(s, *VM).find("*")),
-    ("/select/logsql/tail", {"_msg": "text"}, lambda s: list(Logs(s, *VM).follow("*"))),
 ]
 
 

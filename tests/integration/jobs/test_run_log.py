@@ -25,7 +25,9 @@ from thems_jobs.ops.monitoring.logs import (
     check_scheduled_runs,
     fetch_page_latencies,
     find_shipping_problems,
+    follow_logs,
     log_outcome,
+    open_logs,
 )
 
 # A web server's log with an invalid Apache configuration. Only systemd logs it as an error. The first two entries
@@ -78,6 +80,28 @@ def test_a_halted_run_shows_what_explains_it_and_can_be_found(
     found = store.find(build_filter(LogQuery("halted", ("jobs",), errors=True)))
     assert len(found) == 2
     assert {line["command"] for line in found} == {outcome.command}
+
+
+def test_following_shows_each_entry_once_even_if_it_arrives_late(
+    store: LogStore, platform: Platform, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clients, now = clients_of(store, platform, tmp_path, monkeypatch), time.time()
+
+    def ship(*entries: tuple[str, float]) -> None:
+        lines = ({"_time": format_iso(now - age_s), "app": "php", "_msg": text} for text, age_s in entries)
+        store.take(map(json.dumps, lines))
+
+    def poll() -> list[str]:
+        return [line["_msg"] for line in next(polls)]
+
+    ship(("left out by the limit", 20), ("printed", 3))
+    logs, query = open_logs(platform, clients), LogQuery(since=now - 15)
+    polls = follow_logs(logs, clients.clock, query, logs.find(build_filter(query)))
+    ship(("after the search", 2))
+    assert poll() == ["after the search"]
+    ship(("late", 12), ("after the search", 2), ("in a known second", 2))
+    assert poll() == ["late", "in a known second"]
+    assert poll() == []
 
 
 def test_idle_scheduled_runs_are_hidden_from_log_searches(

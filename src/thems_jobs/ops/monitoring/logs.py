@@ -1,13 +1,14 @@
 """Access to the central logs during runs. A run continues if the log server is down."""
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 from thems_jobs.clients.victorialogs import Logs
+from thems_jobs.clock import Clock
 from thems_jobs.core import humanize
 from thems_jobs.core.daily_report import build_event_entries
 from thems_jobs.core.facts import Counters, Facts, Machine, Phase, Unknown
@@ -15,15 +16,19 @@ from thems_jobs.core.logs import (
     BY_TIMER,
     QUIET,
     SKIPPED,
+    Line,
     LogBacklog,
+    LogQuery,
     backlog_warning,
     build_context_query,
     build_errors_query,
+    build_filter,
     build_page_times_query,
     build_served_query,
     deduplicate,
     format_entry,
     parse_backlog,
+    parse_time,
 )
 from thems_jobs.core.machines.identity import find_tier, get_address
 from thems_jobs.core.monitoring import missed_runs
@@ -38,6 +43,7 @@ log = logging.getLogger(__name__)
 
 MAX_ENTRIES = 8  # log entries shown for a halted run
 ARRIVED_S, POLL_S = 8.0, 2.0  # a VM's latest entries arrive within this time
+FOLLOW_OVERLAP_S = 60.0  # allows for late entries and clock differences
 TIMEOUT_S = 5.0  # a slower host is treated as unreachable
 BACKLOG_PROGRAM = "/usr/local/sbin/thems-unsent"
 SERVICE_CHANGES = (Action.SERVE, Action.DRAIN, Action.UNDRAIN)  # a VM enters or leaves service
@@ -63,6 +69,27 @@ def open_logs(platform: Platform, clients: Clients) -> Logs:
     for name, address in find_reachable(platform, clients, tier).items():
         return Logs(clients.ssh, name, address)
     raise Unreachable(f"tier {tier}", "the log server is not running or was renamed, or its node does not respond.")
+
+
+def follow_logs(logs: Logs, clock: Clock, query: LogQuery, known: Sequence[Line]) -> Iterator[list[Line]]:
+    """Poll for ever, and yield each time the entries that are neither `known` nor yielded before.
+
+    The live tail of VictoriaLogs 1.52 drops entries that arrive some seconds late, as a busy VM's do. So this counts
+    the entries of each recent second, and reads from the first second that has gained one.
+    Raise StepFailed or Unreachable.
+    """
+    counts, shown = list[Line](), {frozenset(line.items()): parse_time(line) for line in known}
+    while True:
+        since = max(query.since or 0, clock.now() // 1 - FOLLOW_OVERLAP_S)
+        before, counts = counts, logs.find(f"{build_filter(replace(query, since=since))} | stats by (_time:1s) count()")
+        lines = []
+        if changed := [parse_time(second) for second in counts if second not in before]:
+            lines = deduplicate(logs.find(build_filter(replace(query, since=max(since, min(changed))))))
+        new = [line for line in lines if frozenset(line.items()) not in shown]
+        shown = {key: at for key, at in shown.items() if at >= since - 1}  # a query rounds its time down
+        shown |= {frozenset(line.items()): parse_time(line) for line in new}
+        yield new
+        clock.wait([], POLL_S)
 
 
 def log_outcome(platform: Platform, clients: Clients, outcome: Outcome) -> Outcome:
