@@ -382,6 +382,12 @@ def _update_lines(facts: Facts, updates: Updates) -> list[Text]:
     return lines
 
 
+def _lock_lines(kind: str, machines: Sequence[Machine]) -> list[Text]:
+    return [
+        make_text(f"{kind} {vm.name} is locked by Proxmox ({vm.locked})") for vm in machines if vm.is_locked_by_proxmox
+    ]
+
+
 def _retained_lines(platform: Platform, facts: Facts) -> list[Text]:
     """Return a line per tier with VMs retained for rollback, and a warning for each of them that is running."""
     lines = []
@@ -390,11 +396,7 @@ def _retained_lines(platform: Platform, facts: Facts) -> list[Text]:
             names = ", ".join(machine.name for machine in kept)
             until = format_time(max(compute_retention_end(platform, machine) for machine in kept), platform.time_zone)
             lines.append(make_text(f"{tier}: {names} retained until {until} for: thems-jobs os-rollback {tier}"))
-        lines += [
-            make_text(f"retained {machine.name} is locked by Proxmox ({machine.locked})")
-            for machine in kept
-            if machine.is_locked_by_proxmox
-        ]
+        lines += _lock_lines("retained", kept)
         lines += [
             make_text(f"{machine.name} is retained for rollback but running: stop it, or it is never removed", "yellow")
             for machine in kept
@@ -413,7 +415,7 @@ def _warm_pool_lines(platform: Platform, facts: Facts) -> list[Text]:
         if tier.warm_pool:
             more = "" if len(good) >= tier.warm_pool else "; to refill it: thems-jobs warm-pool"
             lines.append(make_text(f"{name}: {len(good)} of {tier.warm_pool} standby VMs in the warm pool{more}"))
-        lines += [make_text(f"standby {machine.name} is locked by Proxmox ({machine.locked})") for machine in locked]
+        lines += _lock_lines("standby", ready)
         for machine in good:
             if (left_s := compute_max_standby_s(platform, facts, machine)) < math.inf:
                 window = f"can rejoin by IST for {format_duration(left_s)} more" if left_s else "would need an SST"
