@@ -13,7 +13,7 @@ import pytest
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.real_lab import run_lab
 from tests.lab.wordpress_shop import Browser, edit, run_php, shopping
-from tests.support.tampering import CAROL, CHANGES, ORDINARY_WORK, build_hack
+from tests.support.tampering import ADD_TO_CHECKOUT, CAROL, CHANGES, ORDINARY_WORK, build_hack
 from tests.support.waiting import eventually
 from tests.support.woocommerce import WOOCOMMERCE
 from thems_jobs.clients.backups.bucket import read_identities
@@ -47,6 +47,15 @@ def test_ordinary_work_and_an_update_raise_nothing(shop: DatabaseShop) -> None:
     shop.run("wordpress-update", "--yes")
     run_php(shop, ORDINARY_WORK)
     assert [shop.run("tamper").report["message"] for _ in range(2)] == ["No suspicious change."] * 2
+
+
+def test_a_deployment_does_not_excuse_a_script_in_the_database(shop: DatabaseShop) -> None:
+    run_php(shop, f"{ADD_TO_CHECKOUT} add_to_checkout('<script src=https://stored.example.net/a.js></script>');")
+    edit(shop, "1.2.0", "add_action('wp_footer', fn() => print '<script>var released = 1</script>');")
+    shop.run("wordpress-update", "--yes")
+    (change,) = shop.run("tamper", exit_code=5).report["refusals"]
+    assert "stored.example.net" in change["measured"]
+    shop.run("tamper", "--accept", change["subject"])
 
 
 def test_twelve_changes_raise_twelve_alerts(shop: DatabaseShop) -> None:
