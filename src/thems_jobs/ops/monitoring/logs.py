@@ -74,7 +74,7 @@ def open_logs(platform: Platform, clients: Clients) -> Logs:
 def follow_logs(logs: Logs, clock: Clock, query: LogQuery, known: Sequence[Line]) -> Iterator[list[Line]]:
     """Poll for ever, and yield each time the entries that are neither `known` nor yielded before.
 
-    The live tail of VictoriaLogs 1.52 drops entries that arrive some seconds late, as a busy VM's do. So this counts
+    The live tail of VictoriaLogs 1.52 drops entries that arrive ten seconds late, as a busy VM's can. So this counts
     the entries of each recent second, and reads from the first second that has gained one.
     Raise StepFailed or Unreachable.
     """
