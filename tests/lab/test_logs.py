@@ -232,9 +232,10 @@ def test_new_lines_are_followed(shop: Shop, web: Vm) -> None:
     told = shop.start("logs", "--follow", "--machine", web.name)
     time.sleep(10)  # until it has begun to follow
     write(shop, web, "follows", 3)
-    time.sleep(15)
+    expect(shop, web.name, "follows", count=3)
+    time.sleep(10)  # some polls
     told.send(signal.SIGINT)
-    assert "follows line 3" in told.wait().output
+    assert told.wait().output.count("follows line 3") == 1
 
 
 def test_a_vm_that_leaves_in_the_middle_of_a_burst_loses_no_line(shop: Shop) -> None:
