@@ -124,3 +124,10 @@ def test_customers_need_none(site: DatabaseShop, page: Page) -> None:
     create_user(site, "ada", "customer")
     send_password(page, site, "ada", "a-long-one")
     assert is_logged_in(page)
+
+
+@pytest.mark.parametrize(("role", "sessions"), [("shop_manager", 0), ("customer", 1)])
+def test_no_plugin_starts_a_session_that_needs_a_second_factor(site: DatabaseShop, role: str, sessions: int) -> None:
+    user = create_user(site, f"another-{role}", role)
+    code = f"wp_set_auth_cookie({user}); echo count(WP_Session_Tokens::get_instance({user})->get_all());"
+    assert int(run_php(site, code)) == sessions

@@ -88,3 +88,16 @@ add_filter('two_factor_enabled_providers_for_user', static function (mixed $prov
     $site = \Thems\Manifest\read(getenv('THEMS_SITE') ?: '/etc/thems-site/settings.json');
     return $site['mail_relay'] ? ['Two_Factor_Email'] : $providers;
 }, 10, 2);
+
+// Other plugins can start sessions too. Two Factor 0.16.0 marks the sessions that have passed its prompt.
+add_filter('send_auth_cookies', static function (mixed $send, mixed $expire = 0, mixed $expiration = 0, mixed $user = 0, mixed $scheme = '', mixed $token = ''): mixed {
+    if (!$user || !class_exists('Two_Factor_Core') || !\Two_Factor_Core::is_user_using_two_factor($user)) {
+        return $send;
+    }
+    $sessions = \WP_Session_Tokens::get_instance($user);
+    if (!empty($sessions->get($token)['two-factor-login'])) {
+        return $send;
+    }
+    $sessions->destroy($token);
+    return false;
+}, PHP_INT_MAX, 6);
