@@ -82,7 +82,7 @@ systemctl -q mask {" ".join(MASKED_UNITS)}
 rm -f /etc/ssh/ssh_host_* /etc/apt/apt.conf.d/99mmdebstrap /etc/resolv.conf /etc/hostname /var/lib/dbus/machine-id
 : > /etc/resolv.conf
 : > /etc/machine-id
-printf 'UseDNS no\\nPasswordAuthentication no\\nKexAlgorithms -sntrup*\\n' > /etc/ssh/sshd_config.d/10-lab.conf
+printf 'UseDNS no\\nPasswordAuthentication no\\nKexAlgorithms curve25519-sha256\\n' > /etc/ssh/sshd_config.d/10-lab.conf
 cat > /etc/cloud/cloud.cfg.d/90-lab.cfg <<'CONFIG'
 {CLOUD_CONFIG}CONFIG
 rm -rf /var/lib/apt/lists/* /var/cache/apt/*.bin /usr/share/doc/* /usr/share/man/* /usr/share/locale/*
