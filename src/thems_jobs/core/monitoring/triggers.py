@@ -74,6 +74,7 @@ def _build_problem_item(template: str, key: str, kind: Kind) -> Json:
         "correlation_mode": "TAG_VALUE",
         "correlation_tag": "subject",
         "manual_close": "YES",
+        "opdata": action,  # by default, Zabbix shows the item's last value, which may be about another subject
     }
     trigger["tags"].append({"tag": "subject", "value": subject})
     return _build_item(template, key, f"Check: {kind.name}", **TRAPPER, triggers=[trigger])
