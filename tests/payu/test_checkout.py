@@ -7,7 +7,7 @@ import pytest
 
 from tests.payu.buyers import ADDRESS, Buyer, payu_order
 from tests.payu.fake_payu import PayU
-from tests.payu.orders import number
+from tests.payu.orders import make_order, number
 from tests.payu.shops import Shop
 
 pytestmark = pytest.mark.woocommerce
@@ -130,3 +130,17 @@ def test_an_expired_order_says_so_in_the_buyers_language_and_keeps_the_cart(
     for browser in (buyer, Buyer(shop)):
         assert "Comanda dumneavoastră a expirat" in browser.get(f"{order['continueUrl']}&error=501")
     assert len(call(buyer, "cart")["items"]) == 1
+
+
+def test_the_store_api_takes_only_payu_for_a_partly_paid_order(shop: Shop, payu: PayU, buyer: Buyer) -> None:
+    order = payu.orders[make_order(shop, payu, total=20)]
+    shop.ask("wc_get_order($given)->calculate_totals();", number(order))  # the scarf costs more
+    payu.pay(order["orderId"])
+    reopen = "$order = wc_get_order($given); $order->update_status('pending'); return $order->get_order_key();"
+    billing = {name.removeprefix("billing_"): value for name, value in ADDRESS.items()}
+    body = {"key": shop.ask(reopen, number(order)), "billing_email": billing["email"], "billing_address": billing}
+    shop.ask("update_option('woocommerce_cod_settings', ['enabled' => 'yes']);")
+    cod, own = (call(buyer, f"checkout/{number(order)}", body | {"payment_method": to}) for to in ("cod", "thems_payu"))
+    shop.ask("delete_option('woocommerce_cod_settings');")
+    assert cod.get("code") == "woocommerce_rest_checkout_payment_method_disabled", cod
+    assert payu.orders[payu_order(own["payment_result"]["redirect_url"])]["totalAmount"] == "3900"

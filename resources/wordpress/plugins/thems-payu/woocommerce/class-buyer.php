@@ -112,12 +112,14 @@ final class Buyer {
 	}
 
 	/**
-	 * Offer only PayU on the payment page of a partly paid order. Any other gateway would collect the whole total.
+	 * Offer only PayU for a partly paid order, on its payment page and in the Store API. Any other gateway would collect the whole total.
 	 *
 	 * @param \WC_Payment_Gateway[] $gateways The available gateways, by ID.
 	 */
 	public static function limit_gateways( $gateways ) {
-		$order_id = absint( $GLOBALS['wp']->query_vars['order-pay'] ?? 0 );
+		$query = $GLOBALS['wp']->query_vars ?? array();
+		preg_match( '#^/wc/store(?:/v1)?/checkout/(\d+)#', is_string( $query['rest_route'] ?? null ) ? $query['rest_route'] : '', $route );
+		$order_id = absint( $query['order-pay'] ?? $route[1] ?? 0 );
 		if ( ! $order_id || Woo_Orders::read_ledger( $order_id )->get_rest() <= 0 ) {
 			return $gateways;
 		}
