@@ -56,9 +56,8 @@ def validate(platform: Platform, branch: str = "", lasts_s: float = DEFAULT_S) -
     if branch and not BRANCH.fullmatch(branch):
         errors.append(f"BRANCH: found {branch!r}, expected a git branch named in ASCII, such as new-theme.")
     if not 0 < lasts_s <= MAX_S:
-        errors.append(
-            f"--until: found a time {'too late' if lasts_s > 0 else 'in the past'}, expected at most 30 days."
-        )
+        found = "too late" if lasts_s > 0 else "in the past"
+        errors.append(f"--until: found a time {found}, expected one within the next 30 days.")
     return errors
 
 

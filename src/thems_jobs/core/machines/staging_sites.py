@@ -54,4 +54,5 @@ def describe_site(site: StagingSite, facts: Facts, zone: str) -> str:
     """Return a line about a site, for `status` and `staging list`."""
     if site.is_open(facts.at):
         return site.describe(zone)
-    return f"{site.url} is {'expired' if 0 < site.stamp.until <= facts.at else 'incomplete'}"
+    state = "has expired, and Routine removes it" if 0 < site.stamp.until <= facts.at else "is incomplete"
+    return f"{site.url} {state}"
