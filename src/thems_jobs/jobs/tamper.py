@@ -45,7 +45,7 @@ EFFECT = "The shop may be hacked"
 
 @dataclass(frozen=True)
 class Result:
-    """A check. `gap` is why the checkout page was not read, or "". `is_first`: it has created the baseline."""
+    """A check. `gap` is why the checkout page was not fully checked, or "". `is_first`: it created the baseline."""
 
     baseline: Baseline
     gap: str
@@ -81,8 +81,8 @@ def check(platform: Platform, clients: Clients, record: Record, memory: Path) ->
     scripts, gap = _read_checkout(platform, clients, record, path)
     before = stored or Baseline(shop, prefix, release, settings, has_scripts=False, checked_at=now)
     before = replace(before, checked_at=max(before.checked_at, _recall(memory)))
-    in_database = _read_stored_scripts(platform, prefix) if scripts and release != before.release else ()
-    baseline = compare(before, settings, scripts, release, now, in_database)
+    in_database = _read_stored_scripts(platform, prefix) if scripts and (gap or release != before.release) else ()
+    baseline = compare(before, settings, scripts, None if gap else release, now, in_database)
     if baseline != stored and read_baseline(clients)[0] == last:  # or it would undo an accept
         journal.append(TAMPER, clients.clock.now(), "check", format_baseline(baseline))
     if not gap:
@@ -136,7 +136,7 @@ def find_checkout(database: ShopDatabase, prefix: str) -> str:
 
 
 def _read_checkout(platform: Platform, clients: Clients, record: Record, path: str) -> tuple[Snapshot | None, str]:
-    """Return the checkout page's scripts and "", or None and the reason."""
+    """Return the checkout page's scripts, or None, and the reason why they may not be the release's, or ""."""
     assert platform.shop  # noqa: S101 - validated
     balancing, url = platform.balancing, platform.shop.url
     port = (balancing.https or balancing).port
@@ -147,9 +147,10 @@ def _read_checkout(platform: Platform, clients: Clients, record: Record, path: s
     later = clients.read_record()
     later = later if isinstance(later, Record) else record
     is_deploying = any(one.lease and one.lease.work in DEPLOYING for one in (record, later) if _is_leased(one, clients))
+    scripts = {f"{SCRIPT}on {onward}": frozenset({"the page redirects there"})} if onward else list_scripts(html, url)
     if is_deploying or later.delivered.release != record.delivered.release:
-        return None, "a run is changing the release or the data"
-    return {f"{SCRIPT}on {onward}": frozenset({"the page redirects there"})} if onward else list_scripts(html, url), ""
+        return scripts, "a run is changing the release or the data"
+    return scripts, ""
 
 
 def _read_stored_scripts(platform: Platform, prefix: str) -> set[str]:
@@ -174,7 +175,7 @@ def accept_changes(clients: Clients, baseline: Baseline, ids: Collection[str]) -
 
 def describe_result(result: Result, zone: str) -> tuple[str, tuple[Refusal, ...]]:
     """Return the message of `tamper`, and a refusal for each open change."""
-    changes, gap = result.baseline.changes, result.gap and f" The checkout page was not read: {result.gap}."
+    changes, gap = result.baseline.changes, result.gap and f" The checkout page was not fully checked: {result.gap}."
     remedy = "If it was not intended, run thems-jobs incident."
     refusals = tuple(Refusal("tamper", one.id, one.describe(zone), "no change", remedy) for one in changes)
     if changes:

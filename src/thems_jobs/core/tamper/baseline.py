@@ -70,7 +70,7 @@ def compare(
     baseline: Baseline,
     settings: Snapshot,
     scripts: Snapshot | None,
-    release: str,
+    release: str | None,
     now: float,
     stored: Collection[str] = (),
 ) -> Baseline:
@@ -78,18 +78,21 @@ def compare(
 
     `scripts` is None if the checkout page was not read. Its first reading with a new `release` accepts new scripts
     and roles, unless they were reported before or are `stored` in the database. Scripts stay accepted until then,
-    because some come and go.
+    because some come and go. `release` is None during a deployment: then only `stored` scripts are compared.
     """
-    is_deployed, seen = release != baseline.release, {**settings, **(scripts or {})}
+    is_settled = scripts is not None and release is not None
+    is_deployed = is_settled and release != baseline.release
+    early = stored if baseline.has_scripts else ()
+    seen = {**settings, **{name: traits for name, traits in (scripts or {}).items() if is_settled or name in early}}
     known, accepted, changes = {one.subject: one for one in baseline.changes}, dict[str, frozenset[str]](), []
-    if scripts is None or not is_deployed:
+    if not is_deployed:
         accepted |= {subject: traits for subject, traits in baseline.accepted.items() if subject.startswith(SCRIPT)}
-    if scripts is None:
-        changes += [change for change in baseline.changes if change.subject.startswith(SCRIPT)]
+    if not is_settled:
+        changes += [one for one in baseline.changes if one.subject.startswith(SCRIPT) and one.subject not in seen]
     for subject, traits in seen.items():
         old, is_script = baseline.accepted.get(subject), subject.startswith(SCRIPT)
         may_be_deployed = subject not in known and (is_script or (subject.startswith(ROLE) and old is None))
-        if may_be_deployed and scripts is None:  # perhaps a deployment is under way
+        if may_be_deployed and not is_settled and not is_script:  # perhaps a deployment is under way
             continue
         if may_be_deployed and ((is_deployed and subject not in stored) or not baseline.has_scripts):
             accepted[subject] = traits
@@ -100,7 +103,7 @@ def compare(
         else:
             accepted.setdefault(subject, traits)
     changes.sort(key=lambda change: (change.after, change.subject))
-    read = baseline if scripts is None else replace(baseline, release=release, has_scripts=True, checked_at=now)
+    read = replace(baseline, release=release or "", has_scripts=True, checked_at=now) if is_settled else baseline
     return replace(read, accepted=accepted, changes=tuple(changes))
 
 

@@ -2,7 +2,7 @@
 
 import re
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from html import unescape
 from typing import Any
 from urllib.parse import urljoin, urlsplit
@@ -23,6 +23,10 @@ TAG = re.compile(rf"<({'|'.join(SOURCES)})(?=[{_SPACE}/>])", re.IGNORECASE | re.
 SCRIPT_END = re.compile(rf"</script[{_SPACE}/>]", re.IGNORECASE | re.ASCII)
 ATTRIBUTE = re.compile(rf">|([^{_SPACE}/>][^{_SPACE}/>=]*+)(?:{_VALUE})?")
 HANDLER = re.compile(rf"""[{_SPACE}/"'](?:on[a-z]{{3,40}}+|srcdoc){_VALUE}""", re.IGNORECASE | re.ASCII)
+# A link can be code. A form or a refresh can take the buyer, or a card number, to another host.
+TARGET = re.compile(rf"""[{_SPACE}/"'](href|action|formaction|content){_VALUE}""", re.IGNORECASE | re.ASCII)
+REFRESH = re.compile(r"""\s*+[\d.]++\s*+[;,\s]\s*+(?:url\s*+=\s*+)?['"]?(.*)""", re.IGNORECASE | re.DOTALL)
+CODE_URL = re.compile(r"[\0- ]*+javascript:(?!\s*+(void\(0?\))?;?\s*+$)", re.IGNORECASE)
 MAX_TAGS, MAX_TAG = 1000, 1 << 16  # of a page; characters of one
 # An inline script's nonces and settings differ between requests, so it is known by the names in its code.
 TOKEN = re.compile(r""""(?:[^"\\\n]|\\.)*+"|'(?:[^'\\\n]|\\.)*+'|\d\w*|([A-Za-z_$][\w$]*)""")
@@ -77,10 +81,31 @@ def _scan_page(html: str) -> tuple[list[str], list[str]]:
     return urls, [*filter(None, code)]
 
 
+def _name_targets(html: str, site: str) -> Iterator[str]:
+    """Yield a name for each `javascript:` URL that does something, and each form or refresh to another host."""
+    for key, value in ((one[1].lower(), re.sub(r"[\t\n\r]", "", _unquote(one[2]))) for one in TARGET.finditer(html)):
+        if key == "content":
+            value = refresh[1] if (refresh := REFRESH.match(value)) else ""
+        if CODE_URL.match(value):
+            yield f"in a URL, {compute_digest(value)[:6]}"
+        elif key != "href" and (host := _find_other_host(value, site)):
+            yield f"or {'redirect' if key == 'content' else 'form'} to {host}"
+
+
+def _find_other_host(url: str, site: str) -> str:
+    """Return the host of a URL that leaves the shop; else ""."""
+    try:
+        host = urlsplit(urljoin(site, url.strip().replace("\\", "/"))).netloc
+    except ValueError:
+        return "an invalid URL"
+    return "" if host == urlsplit(site).netloc else re.sub(r"[^\w.:@-]", "?", host)[:120]
+
+
 def list_scripts(html: str, site: str) -> Snapshot:
     """Return a page's scripts that are no files of the release. `site` is the shop's URL."""
     urls, code = _scan_page(html)
-    found = Counter([*filter(None, (_name_url(url, site) for url in urls)), *map(_name_code, code)])
+    named = filter(None, (_name_url(url, site) for url in urls))
+    found = Counter([*named, *map(_name_code, code), *{*_name_targets(html, site)}])
     # Each further occurrence is a trait: a copy of a loader, with other settings, has the name of its original.
     return {
         f"{SCRIPT}{name}": frozenset(["", *(f"occurrence {number + 1}" for number in range(1, count))])
@@ -91,7 +116,7 @@ def list_scripts(html: str, site: str) -> Snapshot:
 def find_stored_scripts(query: Callable[[str], list[list[Any]]], prefix: str, site: str) -> set[str]:
     """Return the subjects of the scripts whose markup is in an option or a published post. No release brings those."""
     places = (("option_value", "options WHERE"), ("post_content", "posts WHERE post_status = 'publish' AND"))
-    tags = f"<({'|'.join(SOURCES)})"
+    tags = f"<({'|'.join(SOURCES)}|form|meta)|formaction|javascript:"
     queries = (f"SELECT {column} FROM {prefix}{table} {column} REGEXP '{tags}'" for column, table in places)  # noqa: S608
     return {subject for sql in queries for (text,) in query(sql) for subject in list_scripts(str(text), site)}
 

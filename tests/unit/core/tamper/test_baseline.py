@@ -59,6 +59,15 @@ def test_an_id_accepts_only_what_was_shown() -> None:
     assert list_subjects(accept(compare(hacked, promoted, CHAT, "one", 300), ids)) == [*BEN]
 
 
+def test_during_a_deployment_only_a_stored_script_is_reported() -> None:
+    page = {**CHAT, **ADS}
+    assert compare(CLEAN, {**ANNA, **ROLE}, page, None, 200) == CLEAN
+    during = compare(CLEAN, ANNA, page, None, 200, stored=page)
+    assert (list_subjects(during), during.release) == ([*ADS], "one")
+    assert compare(during, ANNA, page, None, 300, stored=page) == compare(during, ANNA, {}, None, 300) == during
+    assert compare(during, ANNA, page, "two", 400).changes == during.changes
+
+
 def test_the_stored_format_is_read() -> None:
     text = """{"accepted": {"role a": ["x"]}, "checked_at": 5, "has_scripts": true, "prefix": "wp_", "release": "r",
         "shop": "",
@@ -83,6 +92,10 @@ def test_the_stored_format_is_read() -> None:
         ('<style><img onerror="run()"></style>', 1),
         ("""<script>write('<script src="https://a.example/a.js" onload="b()">')</script>""", 1),
         ('<script src="https://a.example/a.js"', 1),
+        ('<a href="javascript:void(0);">a</a><form action="/checkout/"></form><meta content="3 days">', 0),
+        ('<meta http-equiv="refresh" content="600"><meta property="og:url" content="https://a.example/">', 0),
+        ('<a href="javascript:run()">a</a><button formaction="//a.example/">', 2),
+        ('<form action="https://a.example/"></form><meta http-equiv="refresh" content="0;url=https://a.example/">', 2),
     ],
 )
 def test_all_code_but_the_release_s_files_is_listed(html: str, count: int) -> None:
