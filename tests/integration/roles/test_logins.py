@@ -52,6 +52,15 @@ def test_strangers_are_throttled_and_the_owner_s_browser_is_not(shop: LoopbackSh
     assert visits[-1].headers["X-Cache-Status"] == "HIT"
 
 
+def test_a_shared_browser_stays_known_to_each_account(shop: LoopbackShop) -> None:
+    names, device = [create_user(shop, "dora"), create_user(shop, "emil")], ""
+    for name in names:
+        device = get_device(log_in(shop, name, PASSWORD, device))
+    for name in names:
+        guess(shop, name)
+        assert log_in(shop, name, PASSWORD, device).status_code == 302
+
+
 def test_a_password_reset_lets_the_owner_in_from_a_new_browser(shop: LoopbackShop) -> None:
     cora = create_user(shop, "cora")
     guess(shop, cora)

@@ -11,6 +11,7 @@ Description: Throttles password guesses per account. With the plugin Two Factor,
 namespace Thems\Logins;
 
 const MAX_FAILURES = 10;
+const MAX_ACCOUNTS = 5;  // of one browser
 const WINDOW_S = 900;
 const COOKIE = 'known_device';  // without a prefix that bypasses the page cache
 const THROTTLED = 'too_many_attempts';
@@ -24,16 +25,26 @@ function trust_device(\WP_User $user): void
 {
     if (!headers_sent() && find_device($user->ID) === '') {
         $options = ['expires' => time() + YEAR_IN_SECONDS, 'path' => '/', 'secure' => is_ssl(), 'httponly' => true, 'samesite' => 'Lax'];
-        setcookie(COOKIE, sign($user->ID, bin2hex(random_bytes(8))), $options);
+        $signed = [sign($user->ID, bin2hex(random_bytes(8))), ...read_devices()];
+        setcookie(COOKIE, implode('-', array_slice($signed, 0, MAX_ACCOUNTS)), $options);
     }
+}
+
+/** Return the signed IDs in the cookie: one for each account that has used this browser. */
+function read_devices(): array
+{
+    return array_slice(array_filter(explode('-', is_string($_COOKIE[COOKIE] ?? null) ? $_COOKIE[COOKIE] : '')), 0, MAX_ACCOUNTS);
 }
 
 /** Return the ID of this browser if the account knows it, or ''. */
 function find_device(int $user): string
 {
-    $cookie = is_string($_COOKIE[COOKIE] ?? null) ? $_COOKIE[COOKIE] : '';
-    $device = explode('.', $cookie)[0];
-    return hash_equals(sign($user, $device), $cookie) ? $device : '';
+    foreach (read_devices() as $signed) {
+        if (hash_equals(sign($user, $device = explode('.', $signed)[0]), $signed)) {
+            return $device;
+        }
+    }
+    return '';
 }
 
 /** Return the name of the transient that counts the failures of this browser, or of all unknown ones, in this window. */
