@@ -383,9 +383,8 @@ def _update_lines(facts: Facts, updates: Updates) -> list[Text]:
 
 
 def _lock_lines(kind: str, machines: Sequence[Machine]) -> list[Text]:
-    return [
-        make_text(f"{kind} {vm.name} is locked by Proxmox ({vm.locked})") for vm in machines if vm.is_locked_by_proxmox
-    ]
+    locked = (vm for vm in machines if vm.is_locked_by_proxmox)
+    return [make_text(f"{kind} {vm.name} is locked by Proxmox ({vm.locked})") for vm in locked]
 
 
 def _retained_lines(platform: Platform, facts: Facts) -> list[Text]:

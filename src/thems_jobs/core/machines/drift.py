@@ -124,7 +124,8 @@ def find_drift(platform: Platform, facts: Facts, usages: TierUsages) -> dict[str
     for tier in platform.tiers:
         serving = [machine for machine in facts.list_machines(tier) if machine.phase is Phase.SERVING]
         needed = usages[tier].majority or (len(serving) // 2 + 1 if usages[tier].joins else 1)
-        found |= _check_placement(platform, tier, serving, needed)
+        has_traffic = usages[tier].front or any(usage.front == tier for usage in usages.values())
+        found |= _check_placement(platform, tier, serving, needed, "the shop" if has_traffic else f"the tier {tier}")
         for machine in serving:
             found |= _check_settings(platform, machine)
         for machine in (*serving, *facts.list_standby(tier), *facts.list_retained(tier)):
@@ -155,25 +156,32 @@ def find_original(platform: Platform, vmid: int, stamp: Stamp | None, options: M
     return stamp.machine if stamp and is_clone and may_run else ""
 
 
-def _check_placement(platform: Platform, tier: str, serving: list[Machine], needed: int) -> Iterator[tuple[str, str]]:
-    """Report a node that has more of a tier than necessary, if fewer than the `needed` VMs are on the others."""
+def _check_placement(
+    platform: Platform, tier: str, serving: list[Machine], needed: int, lost: str
+) -> Iterator[tuple[str, str]]:
+    """Report a node that has more of a tier than necessary, if fewer than the `needed` VMs are on the others.
+
+    `lost` is what would be down with it.
+    """
     for node, count in Counter(machine.node for machine in serving).most_common(1):
         if count > math.ceil(len(serving) / len(platform.proxmox.nodes)) and len(serving) - count < needed:
             names = [machine.name for machine in serving if machine.node == node]
-            fact = f"{' and '.join(names)} are on the same node: if {node} fails, the tier {tier} is down"
+            fact = f"{' and '.join(names)} are on the same node: if {node} fails, {lost} is down"
             yield f"tier {tier} placement", f"{fact}. Migrate {names[-1]} to another node in Proxmox"
 
 
 def _check_settings(platform: Platform, machine: Machine) -> Iterator[tuple[str, str]]:
     name, tier = machine.name, platform.tiers[machine.tier]
+    when = f" once Proxmox has released its {machine.locked} lock" if machine.locked else ""
     for key in machine.switched_off:
-        yield f"{name} {key}", f"{name} {SWITCHES[key]}. Run thems-jobs provision"
+        yield f"{name} {key}", f"{name} {SWITCHES[key]}. Run thems-jobs provision{when}"
     nic, wanted = _parse_nic(machine.nic), _parse_nic(str(build_hardware_options(tier)["net0"]))
     if machine.nic and (keys := [key for key in wanted if nic[key] != wanted[key] != ""]):
         found = ", ".join(f"{key}={nic[key] or 0} instead of {wanted[key]}" for key in keys)
         yield f"{name} NIC", f"{name} has a NIC with {found}. Run thems-jobs provision --replace {name}"
     if machine.memory_mib and (machine.memory_mib < tier.memory_mib or machine.cores < tier.cores):
-        found = f"{machine.memory_mib} of {tier.memory_mib} MiB and {machine.cores} of {tier.cores} cores"
+        sizes = (machine.memory_mib, tier.memory_mib, "MiB"), (machine.cores, tier.cores, "cores")
+        found = " and ".join(f"{has} of {needs} {unit}" for has, needs, unit in sizes if has < needs)
         yield f"{name} size", f"{name} has only {found}. Run thems-jobs provision --replace {name}"
 
 

@@ -177,8 +177,10 @@ def ownership_problem(platform: Platform, vmid: int, name: str, pool: str, stamp
         return NO_STAMP
     if stamp.platform != platform.name:
         return f"its stamp says platform {stamp.platform!r}"
-    if (stamp.vmid, stamp.machine) != (vmid, name):
+    if stamp.vmid != vmid:
         return f"it has the stamp of {stamp.machine} ({stamp.vmid})"
+    if stamp.machine != name:
+        return f"it was renamed; rename it back to {stamp.machine}"
     if not is_declared(platform, name):
         return "the platform file does not declare it: no such tier, or too few addresses"
     return "" if find_tier(platform, name) == stamp.tier else f"its stamp says tier {stamp.tier!r}"

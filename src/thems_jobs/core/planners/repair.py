@@ -33,7 +33,7 @@ def add_option_repairs(facts: Facts, tiers: Collection[str], plan: Plan) -> Plan
     busy = {step.target for step in plan.steps}
     found = [vm for tier in tiers for vm in facts.list_machines(tier) if vm.switched_off and vm.name not in busy]
     found = [vm for vm in found if vm.phase is Phase.SERVING and not vm.locked]
-    changes = [Change("repair", vm.name, vm.node, f"to turn on {', '.join(vm.switched_off)}") for vm in found]
+    changes = [Change("repair", vm.name, vm.node, f"drift: {', '.join(vm.switched_off)}") for vm in found]
     steps = [Step(Action.SET_OPTIONS, vm.name) for vm in found]
     return replace(plan, steps=(*plan.steps, *steps), changes=merge_changes(plan.changes, changes)) if found else plan
 

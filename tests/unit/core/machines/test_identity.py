@@ -96,8 +96,8 @@ def test_a_managed_vm_has_no_ownership_problem() -> None:
     ("changes", "reason"),
     [
         ({"vmid": 5000}, "it has the stamp of shop-web-3 (1102)"),
-        ({"name": "shop-web-4"}, "it has the stamp of shop-web-3 (1102)"),
-        ({"name": "Copy-of-VM-shop-web-3"}, "it has the stamp of shop-web-3 (1102)"),
+        ({"name": "shop-web-4"}, "it was renamed; rename it back to shop-web-3"),
+        ({"name": "Copy-of-VM-shop-web-3", "vmid": 5001}, "it has the stamp of shop-web-3 (1102)"),
         ({"stamp": None}, "it has no thems-jobs stamp"),
         ({"pool": "lab"}, "it is in pool 'lab'"),
         ({"pool": ""}, "it is in no pool"),

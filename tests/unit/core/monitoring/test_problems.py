@@ -281,7 +281,7 @@ def test_only_a_long_maintenance_is_a_problem() -> None:
 @pytest.mark.parametrize(
     ("changes", "subject", "words"),
     [
-        ({"node": "pve1"}, "tier lb placement", "if pve1 fails, the tier lb is down"),
+        ({"node": "pve1"}, "tier lb placement", "if pve1 fails, the shop is down"),
         ({"switched_off": ("onboot",)}, "shop-lb-2 onboot", "stays down after a reboot"),
         ({"hazards": ("boot",)}, "shop-lb-2 boot", "has no disk in its boot order"),
         ({"memory_mib": 16, "cores": 1}, "shop-lb-2 size", "has only 16 of"),
@@ -297,6 +297,11 @@ def test_drift_is_reported_until_it_is_repaired(changes: dict[str, Any], subject
     console.print(render_status(PLATFORM, facts, Plan(), {}))
     said = console.export_text()
     assert (words in said, "as declared" in said) == (True, False)
+
+
+def test_the_remedy_for_drift_names_the_lock_that_delays_it() -> None:
+    facts = with_machine(SOUND, "shop-lb-2", switched_off=("onboot",), locked="backup")
+    assert wrong(facts)["drift: shop-lb-2 onboot"].action.endswith("once Proxmox has released its backup lock")
 
 
 @pytest.mark.parametrize(
