@@ -355,9 +355,12 @@ class Shop:
         return self.client.run_in_guest(f"/nodes/{vm.node}/qemu/{vm.vmid}", ["sh", "-c", script])
 
     def describe_state(self, since: float) -> str:
-        """Return the host's load, and each running VM's last warnings since a Unix time. They go with the lab."""
-        journal = f"timeout 10 journalctl --quiet --no-hostname --priority warning --since @{since:.0f}"
-        script = f"{journal} | awk '!seen[substr($0, 16)]++' | tail -n 30"  # without repeats; 15 columns are the time
+        """Return the host's load, and each running VM's last warnings and first crash since a Unix time."""
+        journal = f"timeout 10 journalctl --quiet --no-hostname --since @{since:.0f}"
+        script = (
+            f"{journal} --priority warning | awk '!seen[substr($0, 16)]++' | tail -n 30; "  # 15 columns are the time
+            f"{journal} | grep -E -m 1 -B 5 -A 30 ': (panic:|fatal error:|F[0-9]{{4}} )' || true"  # Go's crashes: info
+        )
         found = ["load {:.0f} in the last minute, {:.0f} in the last five".format(*os.getloadavg())]
         with suppress(LabError):  # the test may have stopped the API
             for vm in (vm for vm in self.vms() if vm.status == "running"):
