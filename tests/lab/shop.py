@@ -371,10 +371,10 @@ class Shop:
         return "\n".join(found)
 
     def expect_no_ringing_alert(self, since: float, but: str | None = None) -> None:
-        """Assert that no message in the lab's Telegram chat rang after a Unix time, but for an alert with this text."""
+        """Assert that no message in the lab's Telegram chat rang after a Unix time, but for alerts with this regex."""
         rang = [one for one in telegram.read_messages(self.layout) if one.rings and one.at > since]
         if but:  # a message may hold several alerts
-            rang = [one for one in rang if {but in alert for alert in list_urgent_alerts(one)} != {True}]
+            rang = [one for one in rang if {bool(re.search(but, x)) for x in list_urgent_alerts(one)} != {True}]
         assert not rang, "".join(map(telegram.format_message, rang))
 
     def table(self, balancer: Vm) -> dict[str, Any]:

@@ -122,7 +122,8 @@ def install_shop(shop: DatabaseShop, *options: str) -> None:
 def run_php(shop: DatabaseShop, code: str) -> str:
     """Run PHP in the live release, as its first account. Return what it prints."""
     script = shop.folder / "script.php"
-    script.write_text(f"{resources.find_resource('web', 'load.php').read_text()} wp_set_current_user(1); {code}")
+    first = "get_users(['orderby' => 'ID', 'number' => 1])[0]->ID"  # with Galera's auto_increment_offset, 1, 2 or 3
+    script.write_text(f"{resources.find_resource('web', 'load.php').read_text()} wp_set_current_user({first}); {code}")
     return shop.ssh(shop.tier("web")[0], "sudo thems-sandbox shop php", given=script)
 
 

@@ -6,17 +6,19 @@ CHANGES = {
         'user_email' => 'mallory@example.net', 'role' => 'administrator']);""",
     "new privileged user carol": "get_user_by('login', 'carol')->add_cap('manage_options');",
     "new privileged role subscriber": "get_role('subscriber')->add_cap('edit_users');",
-    "application password of": "WP_Application_Passwords::create_new_application_password(1, ['name' => 'sync']);",
+    "application password of": """WP_Application_Passwords::create_new_application_password(
+        get_current_user_id(), ['name' => 'sync']);""",
     "changed site URL": """$GLOBALS['wpdb']->update($GLOBALS['wpdb']->options,
         ['option_value' => 'https://example.net'], ['option_name' => 'siteurl']);""",
     "changed administrator's email": "update_option('admin_email', 'mallory@example.net');",
     "script from cdn.example.net/a.js": "add_to_checkout('<script src=https://cdn.example.net/a.js?v=1></script>');",
     "new checkout script inline": "add_to_checkout('<script>console.log(document.forms.length)</script>');",
-    "REST API key": """$GLOBALS['wpdb']->insert($GLOBALS['wpdb']->prefix . 'woocommerce_api_keys', ['user_id' => 1,
-        'description' => 'erp', 'permissions' => 'read_write', 'consumer_key' => wc_api_hash('ck_a'),
-        'consumer_secret' => 'cs_SECRET', 'truncated_key' => 'ck_a']);""",
+    "REST API key": """$GLOBALS['wpdb']->insert($GLOBALS['wpdb']->prefix . 'woocommerce_api_keys', [
+        'user_id' => get_current_user_id(), 'description' => 'erp', 'permissions' => 'read_write',
+        'consumer_key' => wc_api_hash('ck_a'), 'consumer_secret' => 'cs_SECRET', 'truncated_key' => 'ck_a']);""",
     "to hooks.example.net": """$hook = new WC_Webhook(); $hook->set_topic('order.created'); $hook->set_status('paused');
-        $hook->set_user_id(1); $hook->set_delivery_url('https://hooks.example.net/SECRET'); $hook->save();""",
+        $hook->set_user_id(get_current_user_id()); $hook->set_delivery_url('https://hooks.example.net/SECRET');
+        $hook->save();""",
     "payment settings thems_payu (points_of_sale)": """update_option('woocommerce_thems_payu_settings',
         ['points_of_sale' => [['id' => '1', 'client_secret' => 'SECRET']]]);""",
     "payment settings bacs_accounts": "update_option('woocommerce_bacs_accounts', [['iban' => 'SECRET']]);",
@@ -32,10 +34,10 @@ ORDINARY_WORK = """
 $name = uniqid('customer');
 wp_insert_user(['user_login' => $name, 'user_pass' => $name, 'user_email' => "$name@example.com"]);
 WP_Application_Passwords::create_new_application_password(get_user_by('login', $name)->ID, ['name' => 'phone']);
-foreach (WP_Application_Passwords::get_user_application_passwords(1) as $used) {
-    WP_Application_Passwords::record_application_password_usage(1, $used['uuid']);
+foreach (WP_Application_Passwords::get_user_application_passwords(get_current_user_id()) as $used) {
+    WP_Application_Passwords::record_application_password_usage(get_current_user_id(), $used['uuid']);
 }
-wp_update_user(['ID' => 1, 'display_name' => $name]);
+wp_update_user(['ID' => get_current_user_id(), 'display_name' => $name]);
 update_option('blogdescription', $name);
 wp_insert_post(['post_type' => 'page', 'post_status' => 'publish', 'post_title' => $name]);
 get_role('administrator')->add_cap("manage_$name");
