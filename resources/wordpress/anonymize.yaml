@@ -1,5 +1,5 @@
 # The built-in rules of anonymization, in the format of the site manifest's `anonymize`: docs/how-to/anonymize.md.
-# Tables and columns are those of WordPress 7.1, WooCommerce 11.0.1 and our own plugins.
+# Tables and columns are those of WordPress 7.1, WooCommerce 11.0.1 to 11.4.1, and our own plugins.
 
 tables:
   # Content and settings
@@ -30,7 +30,8 @@ tables:
      comment_content: text, comment_agent: blank, comment_approved: keep, comment_type: keep}
   wc_customer_lookup:
     {username: hash, first_name: name, last_name: name, email: email, postcode: blank, city: name, country: keep,
-     state: keep}
+     state: keep, billing_phone: blank, shipping_phone: blank}
+  wc_stock_notifications: {user_email: email, status: keep, cancellation_source: keep}
 
   # Orders
   wc_orders:
@@ -54,6 +55,8 @@ tables:
   woocommerce_order_items: keep
 
   # Keys, tokens and sessions
+  wc_stock_notificationmeta: empty # the keys of verification and unsubscribe links
+  wc_ucp_idempotency_keys: empty # stored API responses
   wc_webhooks: empty
   woocommerce_api_keys: empty
   woocommerce_payment_tokenmeta: empty
@@ -200,8 +203,10 @@ order_meta:
   coupon_data: drop # it has the addresses that may use the coupon
   _edit_l*: drop
   _debug_log_source*: drop
+  _cart_order_items_snapshot: drop
   _coupons_hash: drop
   _fees_hash: drop
+  _line_items_hash: drop
   _shipping_hash: drop
   _taxes_hash: drop
   _coupon_held_keys*: drop

@@ -16,7 +16,7 @@ MARKER = "zqx"  # in every planted value; in no hexadecimal digest, and in nothi
 CUSTOMER = {
     "first_name": "Zqxfirst", "last_name": "Zqxlast", "company": "Zqx Ltd", "address_1": "Zqxstreet 1",
     "address_2": "Zqxflat", "city": "Zqxcity", "postcode": "10115", "country": "DE", "email": "zqx@example.com",
-    "phone": "5550199777",
+    "phone": "5550199777", "state": "DE-BE",  # if omitted, WooCommerce 11.4 checks the default state against DE
 }  # fmt: skip
 MARKERS = (MARKER.encode(), CUSTOMER["phone"].encode())
 # PHP for any WordPress. A name with "unknown" has no rule.
