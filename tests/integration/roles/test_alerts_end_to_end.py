@@ -253,6 +253,14 @@ def test_the_agent_reports_each_disk_and_service(site: Site, disk: Path) -> None
     site.watch.reads("shop-db-1 has stopped reporting to Zabbix", 150)
 
 
+def test_a_new_host_rings_only_when_its_agent_has_missed_a_retry(site: Site) -> None:
+    """An agent that Zabbix has turned away retries every 60 s, and Zabbix learns of a new host up to 10 s late."""
+    site.client.apply_changes("shop", Changes((DesiredHost("shop-new-1", tier="new", template=templates.MACHINE),)))
+    time.sleep(110)
+    assert "shop-new-1" not in " ".join(site.list_names())
+    site.watch.reads("shop-new-1 has stopped reporting to Zabbix", 180)
+
+
 def test_a_sync_resolves_a_test_alert_only_once_its_command_must_have_been_killed(site: Site) -> None:
     running, left = (f"{time.time() - age_s:.0f}" for age_s in (0, MAX_TEST_S + 1))
     site.report(*(Problem(TEST, subject, "this is a delivery test", "Nothing") for subject in (running, left)))

@@ -18,6 +18,8 @@ TRAPPER = {"type": "TRAP", "delay": "0"}
 TEXT = {"history": "7d", "trends": "0", "value_type": "TEXT"}
 VALUE = '{{ITEM.VALUE}.regsub("(.*)", "\\1")}'  # without regsub, Zabbix truncates to 20 characters
 SILENT = "1m"  # four values in a row; Zabbix evaluates nodata() every 30 s
+# For a new host's first value. Its agent starts earlier, is turned away, and retries only every 60 s.
+SILENT_AT_FIRST = "3m"
 # From clustercheck. A donor fails its health check throughout an SST; zabbix-sync knows whether that is planned.
 DONOR = "wsrep_local_state is 2"
 MAYBE_NOTICED = "Customers may have seen errors"
@@ -86,7 +88,7 @@ def _build_item(template: str, key: str, name: str, **more: Any) -> Json:
 
 def build_vm_items(template: str) -> list[Json]:
     """Return the items for the checks of `thems-say`. Each value is "" if the VM is healthy."""
-    health = f"/{template}/thems.health"
+    health, heal = f"/{template}/thems.health", f"/{template}/thems.heal"
     failing = build_trigger(
         f"{template} thems.health says", Kind("Health check failing", Severity.HIGH, "vm-unhealthy"),
         f'count({health},#8,"regexp",".")=8 and count({health},#8,"regexp","{DONOR}")=0',
@@ -95,7 +97,7 @@ def build_vm_items(template: str) -> list[Json]:
     # A VM that is frozen, cut off or without power cannot report that itself.
     silent = build_trigger(
         f"{template} is silent", Kind("No data from the VM", Severity.HIGH, "vm-unhealthy"),
-        f"nodata(/{template}/thems.heal,{SILENT})=1",
+        f"nodata({heal},{SILENT})=1 and (count({heal},1h)>0 or nodata({heal},{SILENT_AT_FIRST})=1)",
         f"{MAYBE_NOTICED}: {{HOST.HOST}} has stopped reporting to Zabbix",
         "See whether it still serves: thems-jobs status",
     )  # fmt: skip
