@@ -8,7 +8,7 @@ namespace Thems\PageCache;
 const SESSION_COOKIE = 'wp_woocommerce_session_';
 const PARKED = 'idle_wc_session_';  // WooCommerce drops a Set-Cookie whose name contains that of a later one
 // What WooCommerce keeps in a session that only the cart and the checkout read. Any other value may change pages.
-const CHECKOUT_KEYS = '/^(customer|cart_totals|(removed_cart_contents|coupon_discount(_tax)?_totals|order_awaiting_payment)'
+const CHECKOUT_KEYS = '/^(customer|cart_totals|(removed_cart_contents|coupon_discount(_tax)?_totals|order_awaiting_payment|stock_holding_orders)'
     . '|chosen_(shipping_methods|payment_method)|previous_shipping_methods|shipping_(for_package_.+|method_counts)|store_api_.+|thems_last_order)$/';
 
 /** Return the name of the session cookie that the request has, under either name; "" if there is none. */
