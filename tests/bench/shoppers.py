@@ -13,7 +13,7 @@ from tests.support.loopback_shop import LoopbackShop
 PRODUCTS, SIMPLE_PRODUCTS, CATEGORIES = 2000, 800, 20  # as in catalog.php
 CHECKOUT = "checkout"
 ADDRESS = {"first_name": "Ada", "last_name": "L", "address_1": "Street 1", "city": "Berlin", "postcode": "10115",
-           "country": "DE", "email": "ada@example.com", "phone": "1"}  # fmt: skip
+           "country": "DE", "state": "", "email": "ada@example.com", "phone": "1"}  # fmt: skip
 CUSTOMERS = """
 foreach (range(0, %d) as $n) {
     wp_insert_user(['user_login' => "ada$n", 'user_pass' => 'secret', 'user_email' => "ada$n@example.com",

@@ -12,7 +12,7 @@ from tests.support.loopback_shop import LoopbackShop, loopback_shop
 from tests.support.web_lab import WebLab
 
 ADA = {"first_name": "Ada", "last_name": "L", "address_1": "Street 1", "city": "Berlin", "postcode": "10115",
-       "country": "DE", "email": "ada@example.com", "phone": "1"}  # fmt: skip
+       "country": "DE", "state": "", "email": "ada@example.com", "phone": "1"}  # fmt: skip
 # PHP that opens the shop and prints the ID of its product.
 OPEN = """
 update_option('woocommerce_coming_soon', 'no');

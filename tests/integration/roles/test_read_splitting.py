@@ -39,7 +39,7 @@ SCHEMA = (
     "CREATE FUNCTION shop.note() RETURNS TEXT NO SQL BEGIN INSERT INTO notes (text) VALUES ('f'); RETURN node(); END",
 )
 ADA = {"first_name": "Ada", "last_name": "L", "address_1": "Street 1", "city": "Berlin", "postcode": "10115",
-       "country": "DE", "email": "ada@example.com", "phone": "1"}  # fmt: skip
+       "country": "DE", "state": "", "email": "ada@example.com", "phone": "1"}  # fmt: skip
 
 
 @dataclass
