@@ -254,7 +254,7 @@ def test_the_agent_reports_each_disk_and_service(site: Site, disk: Path) -> None
 
 
 def test_a_new_host_rings_only_when_its_agent_has_missed_a_retry(site: Site) -> None:
-    """An agent that Zabbix has turned away retries every 60 s, and Zabbix learns of a new host up to 10 s late."""
+    """An agent that Zabbix has rejected retries every 60 s, and Zabbix learns of a new host up to 10 s late."""
     site.client.apply_changes("shop", Changes((DesiredHost("shop-new-1", tier="new", template=templates.MACHINE),)))
     time.sleep(110)
     assert "shop-new-1" not in " ".join(site.list_names())

@@ -18,7 +18,7 @@ TRAPPER = {"type": "TRAP", "delay": "0"}
 TEXT = {"history": "7d", "trends": "0", "value_type": "TEXT"}
 VALUE = '{{ITEM.VALUE}.regsub("(.*)", "\\1")}'  # without regsub, Zabbix truncates to 20 characters
 SILENT = "1m"  # four values in a row; Zabbix evaluates nodata() every 30 s
-# For a new host's first value. Its agent starts earlier, is turned away, and retries only every 60 s.
+# For a new host's first value. Its agent starts earlier, is rejected, and retries only every 60 s.
 SILENT_AT_FIRST = "3m"
 # From clustercheck. A donor fails its health check throughout an SST; zabbix-sync knows whether that is planned.
 DONOR = "wsrep_local_state is 2"
