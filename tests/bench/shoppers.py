@@ -8,12 +8,11 @@ from typing import Any
 
 import requests
 
+from tests.support.loopback_buyers import ADA
 from tests.support.loopback_shop import LoopbackShop
 
 PRODUCTS, SIMPLE_PRODUCTS, CATEGORIES = 2000, 800, 20  # as in catalog.php
 CHECKOUT = "checkout"
-ADDRESS = {"first_name": "Ada", "last_name": "L", "address_1": "Street 1", "city": "Berlin", "postcode": "10115",
-           "country": "DE", "state": "", "email": "ada@example.com", "phone": "1"}  # fmt: skip
 CUSTOMERS = """
 foreach (range(0, %d) as $n) {
     wp_insert_user(['user_login' => "ada$n", 'user_pass' => 'secret', 'user_email' => "ada$n@example.com",
@@ -73,7 +72,7 @@ class Shopper:
         page = self.request("/checkout/", "storeApiNonce").text
         yield "checkout page"
         nonce = re.findall(r"storeApiNonce: '(\w+)'", page)[0]
-        given = {"billing_address": ADDRESS, "payment_method": "cod"}
+        given = {"billing_address": ADA, "payment_method": "cod"}
         url = "/wp-json/wc/store/v1/checkout"
         order = self.request(url, "processing", "POST", json=given, headers={"Nonce": nonce}).json()
         yield CHECKOUT

@@ -25,8 +25,8 @@ import pytest
 
 from tests.bench.bench_lab import NOISE, Tell
 from tests.bench.cpu_limits import find_cpu_controller, share_cpu
-from tests.bench.shoppers import ADDRESS
 from tests.support.earlier_commits import check_out
+from tests.support.loopback_buyers import ADA
 from tests.support.sandbox import CHECKOUT
 from tests.support.storefront import (
     add_to_cart,
@@ -126,8 +126,8 @@ class Visitor:
             if kind == "buy":
                 self.open("/checkout/")
                 api = {"Content-Type": "application/json", "Nonce": self.nonce}
-                self.send(f"{CART}/update-customer", json.dumps({"billing_address": ADDRESS}), **api)
-                order = json.dumps({"billing_address": ADDRESS, "payment_method": "cod"})
+                self.send(f"{CART}/update-customer", json.dumps({"billing_address": ADA}), **api)
+                order = json.dumps({"billing_address": ADA, "payment_method": "cod"})
                 done = json.loads(self.send("/wp-json/wc/store/v1/checkout", order, **api))
                 self.open(done["payment_result"]["redirect_url"].removeprefix(self.site.address))
         return self.times_s

@@ -22,6 +22,7 @@ import pytest
 import requests
 import trustme
 
+from tests.support.loopback_buyers import ADA
 from tests.support.loopback_galera import LAG_TRIGGER, LoopbackGalera, Node, loopback_galera
 from tests.support.loopback_shop import ADMINISTRATOR, LoopbackShop, loopback_shop
 from tests.support.mysql_wire import Answer, Refusal, open_wires
@@ -38,8 +39,6 @@ SCHEMA = (
     "CREATE FUNCTION shop.node() RETURNS TEXT NO SQL RETURN @@wsrep_node_name",
     "CREATE FUNCTION shop.note() RETURNS TEXT NO SQL BEGIN INSERT INTO notes (text) VALUES ('f'); RETURN node(); END",
 )
-ADA = {"first_name": "Ada", "last_name": "L", "address_1": "Street 1", "city": "Berlin", "postcode": "10115",
-       "country": "DE", "state": "", "email": "ada@example.com", "phone": "1"}  # fmt: skip
 
 
 @dataclass
