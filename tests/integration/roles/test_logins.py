@@ -1,8 +1,10 @@
 """Password guesses from many IP addresses, and XML-RPC, in a real WordPress."""
 
 import re
+import time
 from collections.abc import Iterator
-from itertools import count
+from concurrent.futures import ThreadPoolExecutor
+from itertools import cycle
 
 import pytest
 import requests
@@ -11,7 +13,8 @@ from tests.support.loopback_shop import LoopbackShop, loopback_shop
 
 pytestmark = pytest.mark.timeout(600)
 PASSWORD, THROTTLED, MAX_FAILURES = "a-long-one", "Too many wrong passwords", 10
-VISITORS = (f"198.51.100.{number}" for number in count(1))
+WINDOW_S = 900
+VISITORS = map("198.51.100.{}".format, cycle(range(1, 255)))
 
 
 @pytest.fixture(scope="module")
@@ -50,6 +53,29 @@ def test_strangers_are_throttled_and_the_owner_s_browser_is_not(shop: LoopbackSh
     assert guess(shop, anna, own) >= MAX_FAILURES, "a stolen device cookie is throttled too"
     visits = [shop.ask("/", headers={"Cookie": f"known_device={own}"}) for _ in range(2)]
     assert visits[-1].headers["X-Cache-Status"] == "HIT"
+
+
+@pytest.mark.parametrize("name", ["fred", "gina@example.com"])
+def test_parallel_guesses_get_the_same_allowance(shop: LoopbackShop, name: str) -> None:
+    shop.php(f"wp_create_user('{name}', '{PASSWORD}', '{name.partition('@')[0]}@example.com');")
+    window = time.time() // WINDOW_S
+    with ThreadPoolExecutor(24) as threads:
+        pages = [*threads.map(lambda _: log_in(shop, name, "wrong").text, range(24))]
+    windows = 1 + time.time() // WINDOW_S - window
+    assert MAX_FAILURES <= sum(THROTTLED not in page for page in pages) <= windows * MAX_FAILURES
+
+
+def test_right_passwords_use_up_no_allowance(shop: LoopbackShop) -> None:
+    hugo = create_user(shop, "hugo")
+    assert {log_in(shop, hugo, PASSWORD).status_code for _ in range(MAX_FAILURES + 1)} == {302}
+
+
+def test_a_new_password_forgets_the_browsers_of_the_old_one(shop: LoopbackShop) -> None:
+    ida = create_user(shop, "ida")
+    thief = get_device(log_in(shop, ida, PASSWORD))
+    shop.php(f"wp_set_password('a-new-one', get_user_by('login', '{ida}')->ID);")
+    guess(shop, ida)
+    assert THROTTLED in log_in(shop, ida, "wrong", thief).text
 
 
 def test_a_shared_browser_stays_known_to_each_account(shop: LoopbackShop) -> None:

@@ -16,16 +16,17 @@ const WINDOW_S = 900;
 const COOKIE = 'known_device';  // without a prefix that bypasses the page cache
 const THROTTLED = 'too_many_attempts';
 
+/** Sign a browser's ID. A new password ends it: each login with a stolen one could have fetched another allowance. */
 function sign(int $user, string $device): string
 {
-    return "$device." . hash_hmac('sha256', "device $device of $user", wp_salt());
+    return "$device." . hash_hmac('sha256', "device $device of $user " . (new \WP_User($user))->user_pass, wp_salt());
 }
 
-function trust_device(\WP_User $user): void
+function trust_device(int $user): void
 {
-    if (!headers_sent() && find_device($user->ID) === '') {
+    if (!headers_sent() && find_device($user) === '') {
         $options = ['expires' => time() + YEAR_IN_SECONDS, 'path' => '/', 'secure' => is_ssl(), 'httponly' => true, 'samesite' => 'Lax'];
-        $signed = [sign($user->ID, bin2hex(random_bytes(8))), ...read_devices()];
+        $signed = [sign($user, bin2hex(random_bytes(8))), ...read_devices()];
         setcookie(COOKIE, implode('-', array_slice($signed, 0, MAX_ACCOUNTS)), $options);
     }
 }
@@ -53,15 +54,25 @@ function name_counter(int $user): string
     return sprintf('thems_logins_%d_%s_%d', $user, find_device($user), time() / WINDOW_S);
 }
 
-// Before the password is checked. Counters are read and written in SQL, so that parallel guesses all count.
-add_filter('wp_authenticate_user', static function (mixed $user): mixed {
+/** Count an attempt, or return false if the counter is full. One statement does both, so parallel guesses cannot overshoot. */
+function count_attempt(string $counter): bool
+{
     global $wpdb;
-    if (!$user instanceof \WP_User) {
+    $insert = "INSERT INTO $wpdb->options (option_name, option_value, autoload) VALUES (%s, %d, 'no') ON DUPLICATE KEY UPDATE option_value";
+    $rows = $wpdb->query($wpdb->prepare("$insert = LEAST(option_value + 1, %d)", "_transient_$counter", 1, MAX_FAILURES));
+    if ($rows === 1) {  // MySQL counts 1 for a new row, 2 for a changed one, and 0 otherwise
+        $wpdb->query($wpdb->prepare("$insert = option_value", "_transient_timeout_$counter", time() + WINDOW_S));
+    }
+    return $rows !== 0;
+}
+
+// An attempt counts before its password is checked. WordPress checks twice if the username is the email address.
+add_filter('wp_authenticate_user', static function (mixed $user): mixed {
+    if (!$user instanceof \WP_User || isset($GLOBALS['thems_attempts'][$user->ID])) {
         return $user;
     }
-    $name = '_transient_' . name_counter($user->ID);
-    if ($wpdb->get_var($wpdb->prepare("SELECT option_value FROM $wpdb->options WHERE option_name = %s", $name)) < MAX_FAILURES) {
-        $GLOBALS['thems_guessed_user'] = $user->ID;
+    if (count_attempt($counter = name_counter($user->ID))) {
+        $GLOBALS['thems_attempts'][$user->ID] = $counter;
         return $user;
     }
     return new \WP_Error(THROTTLED, sprintf(
@@ -72,23 +83,28 @@ add_filter('wp_authenticate_user', static function (mixed $user): mixed {
     ));
 }, PHP_INT_MAX);
 
-add_action('wp_login_failed', static function (): void {
-    global $wpdb;
-    if ($user = $GLOBALS['thems_guessed_user'] ?? 0) {
-        unset($GLOBALS['thems_guessed_user']);
-        $name = name_counter($user);
-        $wpdb->query($wpdb->prepare(
-            "INSERT INTO $wpdb->options (option_name, option_value, autoload) VALUES (%s, '1', 'no'), (%s, %d, 'no')
-             ON DUPLICATE KEY UPDATE option_value = option_value + 1",
-            "_transient_$name",
-            "_transient_timeout_$name",
-            time() + WINDOW_S
-        ));
-    }
-});
+add_action('wp_login_failed', static fn() => $GLOBALS['thems_attempts'] = []);
 
-add_action('wp_login', static fn(mixed $name, mixed $user = null) => $user instanceof \WP_User && trust_device($user), 0, 2);
-add_action('password_reset', static fn(mixed $user) => $user instanceof \WP_User && trust_device($user));
+// The right password takes its attempt back.
+add_filter('check_password', static function (mixed $is_right, mixed $password = '', mixed $hash = '', mixed $user = 0): mixed {
+    global $wpdb;
+    if ($is_right && $counter = $GLOBALS['thems_attempts'][(int) $user] ?? '') {
+        unset($GLOBALS['thems_attempts'][(int) $user]);
+        $wpdb->query($wpdb->prepare("UPDATE $wpdb->options SET option_value = option_value - 1 WHERE option_name = %s", "_transient_$counter"));
+    }
+    return $is_right;
+}, PHP_INT_MAX, 4);
+
+// WordPress sets its cookie at a login, and again when users change their own password.
+add_action('set_logged_in_cookie', static fn(mixed $cookie, mixed $expire = 0, mixed $expiration = 0, mixed $user = 0) => trust_device((int) $user), 10, 4);
+add_action('password_reset', static fn() =>
+    add_action('wp_set_password', static fn(mixed $password, mixed $user = 0) => trust_device((int) $user), 10, 2));
+
+// WooCommerce's login form names the next page in `redirect`. Two Factor 0.17.0 reads only `redirect_to`.
+add_filter('woocommerce_login_credentials', static function (mixed $credentials): mixed {
+    is_string($_POST['redirect'] ?? null) && $_REQUEST['redirect_to'] ??= $_POST['redirect'];
+    return $credentials;
+});
 
 // Staff who have set up no second factor get a code by email. Without an SMTP relay, that would lock them out.
 add_filter('two_factor_enabled_providers_for_user', static function (mixed $providers, mixed $user): mixed {
