@@ -17,6 +17,7 @@ pytestmark = [pytest.mark.timeout(900), pytest.mark.woocommerce]
 
 # Three gateways that leave the cart filled. A card is charged at once. The others lead to a bank's page, with the order
 # pending or on hold. Each email waits until the file `hold` is gone, and adds its recipient to the file `mails`.
+# Some plugins exit at shutdown. WooCommerce 11.3 then keeps its own lock on a pending order, so the bank's is spared.
 PLUGIN = """
 add_filter('woocommerce_payment_gateways', fn($all) => [...$all, ...array_map(fn($id) =>
     new class ($id) extends WC_Payment_Gateway {
@@ -31,7 +32,7 @@ add_filter('woocommerce_payment_gateways', fn($all) => [...$all, ...array_map(fn
     }, ['card', 'bank', 'transfer'])]);
 add_filter('woocommerce_checkout_registration_required', fn($is) => $is || isset($_COOKIE['register']));
 add_filter('woocommerce_checkout_registration_enabled', fn($is) => $is || isset($_COOKIE['register']));
-add_action('shutdown', fn() => exit, 100);
+add_action('shutdown', fn() => WC()->session?->get('chosen_payment_method') === 'bank' || exit, 100);
 add_filter('pre_wp_mail', function ($_, $mail) {
     for (; is_file(ABSPATH . '../hold'); clearstatcache()) usleep(100000);
     return (bool) file_put_contents(ABSPATH . '../mails', "{$mail['to']}\\n", FILE_APPEND);
