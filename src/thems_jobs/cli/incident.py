@@ -145,11 +145,13 @@ def _conclude(response: Response, done: "dict[str, Outcome]", end: "Callable[...
     from thems_jobs.core.outcome import ExitCode, build_machine_rows
     from thems_jobs.core.planners.incident import list_remaining_work
     from thems_jobs.jobs import provision
+    from thems_jobs.jobs.incident import warn_of_own_salts
 
     platform, clients, baseline = response.platform, response.clients, response.baseline
     vms = provision.job(platform, provision.Parameters(), clients)
     _, facts, problems = stages.inspect_result(vms, clients)
-    warnings = tuple(dict.fromkeys((*response.warnings, *stages.list_warnings(done, vms), *problems)))
+    salts = warn_of_own_salts(platform.shop) if platform.shop else []
+    warnings = tuple(dict.fromkeys((*response.warnings, *salts, *stages.list_warnings(done, vms), *problems)))
     advice = list_remaining_work(platform, baseline.changes if baseline else None, response.rotates)
     rotated = "their secrets are rotated" if response.rotates else "their secrets are NOT rotated yet"
     message = f"All sessions are ended, the web servers are new, and {rotated}. Evidence: {response.folder}"

@@ -18,11 +18,14 @@ from thems_jobs.core.preset import BACKUPS
 from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.roles.database.orders import PREFIX_QUERY
 from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.schema.shop import ShopConfig
+from thems_jobs.core.shop.extras import KEYS
 from thems_jobs.errors import StepFailed, ThemsError
 from thems_jobs.ops.chores.dump import build_dump_command
 from thems_jobs.ops.chores.sessions import CLIENT, choose_member
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.init.secrets import make_directory, replace_password
+from thems_jobs.ops.shop.repository import SiteFiles
 
 TIMEOUT_S = 600.0
 WEB_EVIDENCE_S = 120.0  # for each web server: its intruder must not delay the rest
@@ -124,3 +127,14 @@ def generate_secrets(platform: Platform) -> None:
     """Replace the files of the secrets that a web server knows. `provision` applies them. Raise StepFailed."""
     for file in list_known_secrets(platform):
         replace_password(Path(file))
+
+
+def warn_of_own_salts(shop: ShopConfig) -> list[str]:
+    """Return a warning if the site manifest sets WordPress' keys or salts, so that a new shop key leaves them valid."""
+    try:
+        constants = SiteFiles(shop).load_manifest().constants
+    except ThemsError as error:
+        return [f"Check that the site manifest does not set {KEYS[0]} and the other salts. It cannot be read: {error}"]
+    remedy = "Remove them from its constants, and run: thems-jobs wordpress-update"
+    own = ", ".join(name for name in KEYS if name in constants)
+    return [f"The attacker still knows WordPress' salts: the site manifest sets {own}. {remedy}"] if own else []
