@@ -51,8 +51,9 @@ class DatabaseShop(Shop):
         self.remove("db", "proxy")
 
     def remove(self, *tiers: str) -> None:
-        """Destroy all VMs of these tiers, including their data."""
-        for vm in [vm for tier in tiers for vm in self.tier(tier)]:
+        """Destroy all VMs of these tiers, including the retained ones and their data."""
+        kept = [vm for vm in self.kept() if vm.tags & {f"tier-{tier}" for tier in tiers}]
+        for vm in [*(vm for tier in tiers for vm in self.tier(tier)), *kept]:
             path = f"/nodes/{vm.node}/qemu/{vm.vmid}"
             self.client.call("PUT", f"{path}/config", protection=0)
             self.client.await_task(self.client.call("POST", f"{path}/status/stop"))

@@ -39,6 +39,16 @@ REPORTING = (
     "provision", "scale", "os-upgrade", "os-rollback", "galera-health", "galera-recover", "backup", "restore-test",
     "restore", "wordpress-update", "wordpress-rollback", "certificate", "autoscale", "load-test", "incident", "tamper",
 )  # fmt: skip
+# Scheduled jobs by their names in jobs/, with the options of vars/. Only the hours differ: a day here lasts minutes.
+SCHEDULED = {
+    "backup": ("backup", "--if-older", "0", "--yes"),
+    "os-upgrade": ("os-upgrade", "--scheduled", "--until", "4 hours", "--yes"),  # with updates: test_nights.py
+    "certificate": ("certificate", "--scheduled", "--yes"),
+    "daily-report": ("daily-report", "--mail"),
+    "restore-test": ("restore-test", "--scheduled", "--yes"),
+    "hourly-update": ("wordpress-update", "--scheduled", "--yes"),
+    "routine": ("routine", "--once", "--yes"),
+}
 SILENT = ("convert", "password")  # subcommands without a report
 MARK = "THEMS_TEST_RUN"  # environment variable that marks a run and its children
 RUN_S = 900  # upper bound for any run, on two busy cores

@@ -110,6 +110,13 @@ def restore(stage: str, folder: Path) -> Iterator[DatabaseShop]:
             raise
 
 
+def add_stage(name: str, stage: Stage) -> None:
+    """Build a further stage, unless its snapshot exists. Others may then start from it."""
+    STAGES[name] = stage
+    with _hold_snapshots() as snapshots:
+        _build(name, snapshots)
+
+
 @contextmanager
 def _start(stage: str, folder: Path) -> Iterator[Terminal]:
     with _hold_snapshots() as snapshots:

@@ -35,14 +35,15 @@ def read_key(shop: Shop) -> str:
     return shop.layout.store_key.read_text().strip()
 
 
-def new_authority(shop: Shop) -> Path:
-    """Replace the CA of object storage as documented; return its certificate."""
+def new_authority(shop: Shop, name: str = "store") -> Path:
+    """Replace the CA of `store`, `database` or `logs` as documented; return its certificate."""
+    certificate, key = getattr(shop.layout, f"{name}_ca"), getattr(shop.layout, f"{name}_ca_key")
     subprocess.run(
         ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes",
-         "-days", "900", "-subj", "/CN=store", "-keyout", shop.layout.store_ca_key, "-out", shop.layout.store_ca],
+         "-days", "900", "-subj", f"/CN={name}", "-keyout", key, "-out", certificate],
         check=True, capture_output=True,
     )  # fmt: skip
-    return shop.layout.store_ca
+    return Path(certificate)
 
 
 def move_backups_to_bucket(layout: LabLayout) -> None:

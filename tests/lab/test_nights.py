@@ -11,7 +11,7 @@ import requests
 
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.real_lab import lab_command
-from tests.lab.shop import Run
+from tests.lab.shop import SCHEDULED, Run
 from tests.lab.wordpress_shop import Browser, shopping, uploading
 from thems_jobs.clients.http_check import CART_CHECK
 from thems_jobs.lab.apt_repository import UPDATE_PACKAGE, AptRepository, publish_update
@@ -58,7 +58,7 @@ def run_night(shop: DatabaseShop, files: Mapping[str, str], *tiers: str) -> Run:
     publish_update(AptRepository(shop.layout.apt_repository), files)
     with subprocess.Popen(lab_command("schedule", "--dir", shop.layout.directory)) as others:
         try:
-            run = shop.start("os-upgrade", *tiers, "--scheduled", "--until", "4 hours", "--yes").wait(NIGHT_S)
+            run = shop.start(*SCHEDULED["os-upgrade"], *tiers).wait(NIGHT_S)
         finally:
             others.terminate()
     print(run)

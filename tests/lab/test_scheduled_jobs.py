@@ -6,22 +6,13 @@ import pytest
 import yaml
 
 from tests.lab.database_shop import DatabaseShop
+from tests.lab.shop import SCHEDULED
 from tests.lab.wordpress_shop import edit, releases, shopping
 from tests.support.sandbox import CHECKOUT
 from thems_jobs.lab.schedule import STARTED_BY
 
 pytestmark = [pytest.mark.timeout(2700)]
 
-# By their names in jobs/, with the options of vars/. Only the hours differ, because a day here lasts minutes.
-COMMANDS = {
-    "backup": ("backup", "--if-older", "0", "--yes"),
-    "os-upgrade": ("os-upgrade", "--scheduled", "--until", "4 hours", "--yes"),  # with updates: test_nights.py
-    "certificate": ("certificate", "--scheduled", "--yes"),
-    "daily-report": ("daily-report", "--mail"),
-    "restore-test": ("restore-test", "--scheduled", "--yes"),
-    "hourly-update": ("wordpress-update", "--scheduled", "--yes"),
-    "routine": ("routine", "--once", "--yes"),
-}
 NEEDS_JENKINS = "jobs-sync"
 
 
@@ -33,7 +24,7 @@ def shop(full_shop: DatabaseShop) -> DatabaseShop:
 def test_a_day_has_every_scheduled_job() -> None:
     definitions = {file.stem: yaml.safe_load(file.read_text())[0] for file in (CHECKOUT / "jobs").glob("*.yaml")}
     scheduled = {name for name, one in definitions.items() if one.get("job", {}).get("triggers")}
-    assert scheduled == {*COMMANDS, NEEDS_JENKINS}
+    assert scheduled == {*SCHEDULED, NEEDS_JENKINS}
 
 
 @pytest.mark.lab
@@ -43,7 +34,7 @@ def test_a_day_loses_no_request_and_wakes_nobody(shop: DatabaseShop, day: int) -
     machines, before, began = {vm.name for vm in shop.vms()}, releases(shop), time.time()
     edit(shop, f"1.{day}.0")
     with shopping(shop):
-        runs = {job: shop.start(*words, "--started-by", STARTED_BY).wait() for job, words in COMMANDS.items()}
+        runs = {job: shop.start(*words, "--started-by", STARTED_BY).wait() for job, words in SCHEDULED.items()}
     print(*runs.values(), sep="\n")
     assert [job for job, run in runs.items() if run.code] == []
     assert [job for job in ("backup", "restore-test", "hourly-update") if not runs[job].steps] == [], "they had work"

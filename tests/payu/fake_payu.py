@@ -340,8 +340,8 @@ def _refusal(status: int, word: str, more: str = "", literal: str = "") -> Answe
 
 
 @contextmanager
-def payu_server(address: str = "127.0.0.1") -> Iterator[PayU]:
-    """Run the fake on a free port of this address."""
+def payu_server(address: str = "127.0.0.1", port: int = 0) -> Iterator[PayU]:
+    """Run the fake at this address. Port 0 is a free one."""
     world = PayU()
 
     class Handler(BaseHTTPRequestHandler):
@@ -376,7 +376,7 @@ def payu_server(address: str = "127.0.0.1") -> Iterator[PayU]:
         def log_message(self, *_: object) -> None:
             """Keep the test's output readable."""
 
-    with ThreadingHTTPServer((address, 0), Handler) as server:
+    with ThreadingHTTPServer((address, port), Handler) as server:
         world.url = f"http://{address}:{server.server_address[1]}"
         threading.Thread(target=server.serve_forever, daemon=True).start()
         yield world

@@ -7,7 +7,7 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -20,17 +20,16 @@ from tests.lab.archiving_shop import find_window_end, pass_a_second
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.old_woocommerce import NewShop, place_order, run_old_woocommerce
 from tests.lab.orders import connect
-from tests.lab.shop import RECORD, kill_when
+from tests.lab.replica import BUCKETS, lose_everything, replicating
+from tests.lab.shop import kill_when
 from tests.lab.stages import restore
 from tests.lab.store_shop import move_backups_to_bucket, read_key
 from tests.lab.terminal import Terminal
 from tests.lab.wordpress_shop import Browser, picture, shopping, upload
 from tests.support.old_site import PREFIX
-from tests.support.s3_server import install_minio, key_of, s3_server
+from tests.support.s3_server import key_of
 from tests.support.waiting import eventually
-from thems_jobs.clients.s3 import Buckets
 from thems_jobs.config.platform_file import read_platform
-from thems_jobs.core.schema.store import BucketConfig, Store
 from thems_jobs.jobs.import_convert import get_secrets_folder
 from thems_jobs.jobs.store_replicate import PAUSE_S
 from thems_jobs.lab.first_day import change_platform
@@ -38,7 +37,6 @@ from thems_jobs.netns import use_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3600)]
 PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "disaster-recovery.md"
-BUCKETS = ("uploads", "shop-files", "releases", "backups")
 ORDERS = f"SELECT id FROM {PREFIX}wc_orders"  # noqa: S608
 
 
@@ -48,35 +46,10 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DatabaseShop]:
         yield shop
 
 
-@contextmanager
-def replicating(shop: DatabaseShop, tmp_path: Path) -> Iterator[str]:
-    """Give the platform an empty replica, reachable only from the lab's network. Yield its endpoint."""
-    install_minio()
-    with ExitStack() as running:
-        with use_network(shop.layout.netns):
-            endpoint = running.enter_context(s3_server(tmp_path))
-            (tmp_path / "copier-key").write_text(key_of("copier"))
-            (tmp_path / "key").write_text(key_of("thems"))
-            store = Store(str(tmp_path / "key"), {})
-            Buckets(store, f"http://{endpoint}").ensure(dict.fromkeys(BUCKETS, BucketConfig(version_retention_days=9)))
-        replica = {"endpoint": f"http://{endpoint}", "user": "copier", "key_file": str(tmp_path / "copier-key")}
-        change_platform(shop.layout, {"store.replica": replica})
-        yield endpoint
-
-
 @pytest.fixture
 def copy(shop: DatabaseShop, tmp_path: Path) -> Iterator[str]:
     with replicating(shop, tmp_path) as endpoint:
         yield endpoint
-
-
-def lose_everything(shop: DatabaseShop) -> None:
-    """Simulate the loss of the site: remove all VMs, the record's content and the metadata backups."""
-    shop.remove("store", "db", "web", "balancer", "proxy", "monitor")
-    (record,) = (vm for vm in shop.vms() if vm.vmid == RECORD)
-    shop.client.call("PUT", f"/nodes/{record.node}/qemu/{RECORD}/config", description="")
-    for file in filter(Path.is_file, shop.layout.backups.glob("*")):
-        file.unlink()
 
 
 def orders_of(shop: DatabaseShop) -> int:
