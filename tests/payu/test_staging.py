@@ -9,7 +9,9 @@ from tests.payu.shops import RESOURCES, Shop
 from thems_jobs.clients import browser
 
 FAKE_PAYU = RESOURCES / "release" / "wp-content" / "mu-plugins" / "thems-trial" / "payu.php"
-TRIAL = """<?php putenv('THEMS_TRIAL_AT={at}'); require '{fake}';"""
+# The shop blocks all of WordPress' own requests, as with WP_HTTP_BLOCK_EXTERNAL.
+TRIAL = """<?php putenv('THEMS_TRIAL_AT={at}'); require '{fake}';
+add_filter('pre_http_request', fn($response) => $response ?: new WP_Error('blocked'), PHP_INT_MAX);"""
 BROKEN = "add_filter('woocommerce_payment_complete', 'noSuchFunction'); add_filter('pre_wp_mail', 'noSuchFunction');"
 
 

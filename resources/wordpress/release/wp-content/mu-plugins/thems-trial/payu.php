@@ -35,10 +35,12 @@ function report(array $order): string
     $body = json_encode(['order' => ['status' => 'COMPLETED'] + $order]);
     $to = wp_parse_url($order['notifyUrl']);
     $at = getenv('THEMS_TRIAL_AT') ?: '127.0.0.1:8098';  // the shop's own URL would reach the live release
-    return wp_remote_retrieve_body(wp_remote_post("http://$at{$to['path']}?{$to['query']}", ['body' => $body, 'timeout' => 30, 'headers' => [
-        'Host' => $to['host'] . (isset($to['port']) ? ":{$to['port']}" : ''), 'X-Forwarded-Proto' => $to['scheme'],
-        'Content-Type' => 'application/json', 'OpenPayu-Signature' => 'signature=' . md5($body . KEY) . ';algorithm=MD5',
-    ]]));
+    $request = curl_init("http://$at{$to['path']}?{$to['query']}");  // WP_HTTP_BLOCK_EXTERNAL would block WordPress' own client
+    curl_setopt_array($request, [CURLOPT_POSTFIELDS => $body, CURLOPT_TIMEOUT => 30, CURLOPT_RETURNTRANSFER => true, CURLOPT_HTTPHEADER => [
+        "Host: {$to['host']}" . (isset($to['port']) ? ":{$to['port']}" : ''), "X-Forwarded-Proto: {$to['scheme']}", 'User-Agent: PayU',
+        'Content-Type: application/json', 'OpenPayu-Signature: signature=' . md5($body . KEY) . ';algorithm=MD5',
+    ]]);
+    return curl_exec($request) ?: curl_error($request);
 }
 
 add_filter('option_woocommerce_thems_payu_settings', __NAMESPACE__ . '\settings');
