@@ -56,7 +56,9 @@ pytestmark = [
 
 RUN_S, ALERT_S = 5400, 600
 REPEAT = """trap 'kill $!; wait; exit' TERM; while :; do "$@" & wait $!; done"""
-USE_FAKE_PAYU = f"""<?php defined('THEMS_PAYU_URL') || define('THEMS_PAYU_URL', 'http://{PAYU}');
+# Not at once: on a staging VM, the platform's own fake must win.
+USE_FAKE_PAYU = f"""<?php
+add_action('plugins_loaded', fn() => defined('THEMS_PAYU_URL') || define('THEMS_PAYU_URL', 'http://{PAYU}'));
 defined('WP_ACCESSIBLE_HOSTS') || define('WP_ACCESSIBLE_HOSTS', '{PAYU.partition(":")[0]}');"""
 ACTIVATE = "echo activate_plugin('{0}/' . array_key_first(get_plugins('/{0}')))?->get_error_message();"
 KEYS_OF_PAYU = {"mode": "live", "currency": POS.currency, "id": POS.id}
