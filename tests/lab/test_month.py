@@ -223,14 +223,20 @@ def contain_an_incident(month: Month) -> None:
     with month.open(fails=OLD_KEY, rings="The shop may be hacked"):
         run_php(shop, CHANGES["new privileged user mallory"])
         month.await_ring("mallory", time.time())
-        run = month.run("incident", "--evidence", str(shop.folder / "evidence"), "--yes", codes=(5,))
-        assert "still knows WordPress' salts" in " ".join(run.said.split())
+        run = shop.start("incident", "--evidence", str(shop.folder / "evidence"), "--yes")
+        run.until_step("end-sessions", within_s=ALERT_S)
+        run_php(shop, "update_option('default_role', 'editor');")
+        print(run.wait(RUN_S))
+        advice = " ".join(run.said.partition("Still to do")[2].split())
+        assert (run.code, "still knows WordPress' salts" in advice, "role for new users" in advice) == (5, True, True)
         site = yaml.safe_load(manifest.read_text())
         site["constants"] = {name: value for name, value in site["constants"].items() if name not in KEYS}
         manifest.write_text(yaml.safe_dump(site, sort_keys=False))
         month.run("wordpress-update", "--yes")
         run_php(shop, "require ABSPATH . 'wp-admin/includes/user.php'; wp_delete_user(username_exists('mallory'));")
+        run_php(shop, "update_option('default_role', 'subscriber');")
         month.run("tamper")
+        assert "AUTH_KEY" in month.run("wordpress-rollback", "--dry-run", codes=(0, 5)).said
     assert run_php(shop, "echo md5(wp_salt());") != salt
 
 

@@ -115,8 +115,16 @@ def _perform(response: Response, running: stages.Stages) -> None:
 def _save_evidence(response: Response) -> None:
     from thems_jobs.core.tamper.baseline import format_baseline
     from thems_jobs.jobs.incident import save_evidence
-    from thems_jobs.jobs.tamper import check_now, read_baseline
     from thems_jobs.ops.init.secrets import write_file
+
+    _check_for_tampering(response)
+    response.warnings += save_evidence(response.platform, response.clients, response.web, response.folder)
+    if response.baseline:
+        write_file(response.folder / "tamper.json", format_baseline(response.baseline))
+
+
+def _check_for_tampering(response: Response) -> None:
+    from thems_jobs.jobs.tamper import check_now, read_baseline
     from thems_jobs.run.host import get_tamper_file
 
     platform, clients = response.platform, response.clients
@@ -127,9 +135,6 @@ def _save_evidence(response: Response) -> None:
         response.warnings.append(f"The tamper check has failed, so newer changes are not listed: {error}")
         with suppress(ThemsError):
             response.baseline = read_baseline(clients)[1]
-    response.warnings += save_evidence(platform, clients, response.web, response.folder)
-    if response.baseline:
-        write_file(response.folder / "tamper.json", format_baseline(response.baseline))
 
 
 def _sync_jenkins(platform: "Platform", invocation: Invocation) -> list[str]:
@@ -147,13 +152,17 @@ def _conclude(response: Response, done: "dict[str, Outcome]", end: "Callable[...
     from thems_jobs.jobs import provision
     from thems_jobs.jobs.incident import warn_of_own_salts
 
-    platform, clients, baseline = response.platform, response.clients, response.baseline
+    platform, clients, first = response.platform, response.clients, response.baseline
+    _check_for_tampering(response)  # the hacked web servers have served for minutes since the first check
+    checks = [baseline for baseline in (first, response.baseline) if baseline]
+    changes = [*{change.subject: change for baseline in checks for change in baseline.changes}.values()]
     vms = provision.job(platform, provision.Parameters(), clients)
     _, facts, problems = stages.inspect_result(vms, clients)
     salts = warn_of_own_salts(platform.shop) if platform.shop else []
     warnings = tuple(dict.fromkeys((*response.warnings, *salts, *stages.list_warnings(done, vms), *problems)))
-    advice = list_remaining_work(platform, baseline.changes if baseline else None, response.rotates)
+    advice = list_remaining_work(platform, changes if checks else None, response.rotates, salts)
     rotated = "their secrets are rotated" if response.rotates else "their secrets are NOT rotated yet"
+    rotated += ", but NOT WordPress' salts" if salts and response.rotates else ""
     message = f"All sessions are ended, the web servers are new, and {rotated}. Evidence: {response.folder}"
     code = ExitCode.DEGRADED if warnings or not response.rotates else ExitCode.OK
     return end(code, message, advice=tuple(advice), warnings=warnings, after=build_machine_rows(facts))

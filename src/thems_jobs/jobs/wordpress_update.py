@@ -36,6 +36,7 @@ from thems_jobs.core.shop.lockfile import (
     select_updates,
     summarize_changes,
     unfixed_changes,
+    warn_of_old_secrets,
 )
 from thems_jobs.core.shop.manifest import Manifest
 from thems_jobs.core.shop.vulnerabilities import Vulnerability, list_fixes, vulnerable_components
@@ -337,6 +338,7 @@ def _roll_back(platform: Platform, clients: Clients, facts: Facts) -> tuple[Reco
         step = Step(Action.ACTIVATE_RELEASE, machine.name, note=undone.before)
         perform(platform, clients, [step], replace(facts, record=record))
     warnings = run_rollback_hooks(platform, clients, facts, undone.before, undone.release)
+    warnings += warn_of_old_secrets(*SiteFiles(_shop_of(platform)).read_cached_secrets(), undone.release)
     return record, warnings + record_deployment(platform, clients, record.delivered)
 
 

@@ -46,8 +46,10 @@ def extend_plan(platform: Platform, folder: str, rotates: bool, replacing: Plan)
     return append_steps(replace(replacing, steps=(*first, *later)), [ROTATE, END_AGAIN][not rotates :], notes)
 
 
-def list_remaining_work(platform: Platform, changes: Sequence[Change] | None, has_rotated: bool) -> list[str]:
-    """Return what a person must still do. `changes` are those of the tamper check; None if it has failed."""
+def list_remaining_work(
+    platform: Platform, changes: Sequence[Change] | None, has_rotated: bool, first: Sequence[str] = ()
+) -> list[str]:
+    """Return what a person must still do, after `first`. `changes` are the tamper check's; None if it has failed."""
     shop, zone = platform.shop, platform.time_zone
     keys = ["the payment keys (PayU, other gateways)", "WooCommerce's REST API keys and webhook secrets"]
     keys += ["plugins' API keys", "the site manifest's secret constants"]
@@ -55,6 +57,7 @@ def list_remaining_work(platform: Platform, changes: Sequence[Change] | None, ha
     keys += ["the shop's S3 key"] if shop and shop.uploads and shop.uploads.key_file else []
     lines = [
         "Still to do (thems-jobs explain incident):",
+        *(f"• {line}" for line in first),
         "• Update or remove the hacked plugin. Until then, the attacker can return.",
         *([] if has_rotated else ["• Rotate the platform's secrets: run thems-jobs incident where their files are."]),
         f"• Rotate {', '.join(keys)}, and the staff's passwords and second factors.",

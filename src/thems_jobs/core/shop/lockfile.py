@@ -111,6 +111,13 @@ def roll_back_lock(lock: Lock, release: str) -> Lock:
     return replace(lock, parts=parts, release=release, before={}, left_out={**lock.left_out, **left_out})
 
 
+def warn_of_old_secrets(lock: Lock, secrets: Collection[str], undone: str) -> tuple[str, ...]:
+    """Return a warning if the release `undone` is the lock's, and has replaced one of these secret constants."""
+    names = [name for name in secrets if lock.release == undone and lock.before.get(f"{SITE}constants/{name}")]
+    remedy = "If they have leaked, deploy a release without them at once."
+    return (f"The rollback brings back the previous secrets in {', '.join(names)}. {remedy}",) if names else ()
+
+
 def _is_explained(undone: Lock) -> bool:
     """Return whether one of the release's changes is already blocked as the cause of the rollback."""
     return any(key in undone.parts and format_component(undone, key) in undone.left_out for key in undone.before)

@@ -3,13 +3,14 @@
 import fcntl
 import re
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from thems_jobs.clients.git import Repository, query_checkout
-from thems_jobs.config.site_file import get_lock_path, read_manifest, write_lock
+from thems_jobs.config.site_file import get_lock_path, read_lock, read_manifest, write_lock
 from thems_jobs.core.schema.shop import ShopConfig
+from thems_jobs.core.shop.extras import KEYS, list_secret_files
 from thems_jobs.core.shop.lockfile import Lock, write
 from thems_jobs.core.shop.manifest import Manifest
 from thems_jobs.errors import UsageError
@@ -32,6 +33,14 @@ class SiteFiles:
         """Fetch and read the manifest. Raise Unreachable or UsageError."""
         with self.lock_folder():
             return read_manifest(self.fetch_manifest())
+
+    def read_cached_secrets(self) -> tuple[Lock, list[str]]:
+        """Return the last fetched lock file, and the constants that may be secret. Unreadable files count as empty."""
+        manifest, lock, names = self.get_cached_manifest(), Lock(), [*KEYS]
+        with suppress(UsageError):  # they must not hold up a rollback
+            lock = read_lock(get_lock_path(manifest))
+            names += sorted(list_secret_files(read_manifest(manifest).constants).keys() - KEYS)
+        return lock, names
 
     def fetch_branch(self, branch: str) -> tuple[Path, Path]:
         """Check a branch out; return the working tree and its manifest. Raise UsageError if there is no such branch.
