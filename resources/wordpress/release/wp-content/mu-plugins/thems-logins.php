@@ -99,6 +99,7 @@ add_filter('check_password', static function (mixed $is_right, mixed $password =
 add_action('set_logged_in_cookie', static fn(mixed $cookie, mixed $expire = 0, mixed $expiration = 0, mixed $user = 0) => trust_device((int) $user), 10, 4);
 add_action('password_reset', static fn() =>
     add_action('wp_set_password', static fn(mixed $password, mixed $user = 0) => trust_device((int) $user), 10, 2));
+add_action('after_password_reset', static fn(mixed $user) => trust_device((int) ($user->ID ?? 0)));  // before WordPress 6.2
 
 // WooCommerce's login form names the next page in `redirect`. Two Factor 0.17.0 reads only `redirect_to`.
 add_filter('woocommerce_login_credentials', static function (mixed $credentials): mixed {
