@@ -337,6 +337,7 @@ def test_a_request_ends_at_once_if_proxysql_has_no_writer(site: Site, tmp_path: 
         proxy = wires.serve_openly(refuse, {settings["user"]: settings["password"]})
         site.configure(address=proxy.address, readers="", ca_file="")
         assert site.request(f"return {NODE};").status_code == 500
+    statements = [one for one in statements if "thems_purge" not in one]  # the page cache polls in the background
     assert len(statements) == 1, statements
 
 
