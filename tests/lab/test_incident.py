@@ -32,7 +32,7 @@ def shop(full_shop: DatabaseShop) -> DatabaseShop:
     full_shop.start("wordpress-update", "--accept-visual-changes", "--yes").wait()
     print(found := full_shop.start("tamper").wait())
     assert not re.search(r"role|checkout script", found.said), "the deployment has brought them"
-    for ids in re.findall(r"--accept (\S+)", found.report["message"]):
+    for ids in re.findall(r"--accept (\S+)", found.said):
         full_shop.run("tamper", "--accept", ids)
     return full_shop
 
@@ -75,6 +75,8 @@ def test_twelve_changes_raise_twelve_alerts(shop: DatabaseShop) -> None:
     print(*list_alerts(shop, began), sep="\n\n")
     shop.run("tamper", "--accept", "0" * 8, exit_code=2)
     assert "11 changes are left" in shop.run("tamper", "--accept", changes[0]["subject"]).said
+    left = ",".join(change["subject"] for change in changes[1:])
+    assert f"thems-jobs tamper --accept {left}\n" in shop.run("tamper", exit_code=5).said, "one line, to be copied"
 
 
 @pytest.mark.parametrize("number", [1, 2])

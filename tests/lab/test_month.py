@@ -219,7 +219,9 @@ def rotate_all_secrets(month: Month) -> None:
 
 def contain_an_incident(month: Month) -> None:
     shop, manifest = month.shop, month.shop.layout.site / "site.yaml"
-    salt = run_php(shop, "echo md5(wp_salt());")
+    month.run_scheduled("backup")
+    salt, said = run_php(shop, "echo md5(wp_salt());"), month.run("restore", "--list").said
+    backup = max(re.findall(r"shop-db-\d+-\d+T\d+Z", said), key=lambda name: name[-16:])
     with month.open(fails=OLD_KEY, rings="The shop may be hacked"):
         run_php(shop, CHANGES["new privileged user mallory"])
         month.await_ring("mallory", time.time())
@@ -236,7 +238,8 @@ def contain_an_incident(month: Month) -> None:
         run_php(shop, "require ABSPATH . 'wp-admin/includes/user.php'; wp_delete_user(username_exists('mallory'));")
         run_php(shop, "update_option('default_role', 'subscriber');")
         month.run("tamper")
-        assert "AUTH_KEY" in month.run("wordpress-rollback", "--dry-run", codes=(0, 5)).said
+        for command in (("wordpress-rollback",), ("restore", backup)):
+            assert "previous secrets in AUTH_KEY" in month.run(*command, "--dry-run", codes=(0, 5)).said
     assert run_php(shop, "echo md5(wp_salt());") != salt
 
 

@@ -49,4 +49,6 @@ def tamper(
         result = job.check_now(platform, clients, memory)
         message, refusals = job.describe_result(result, platform.time_zone) if result else (NO_SHOP, ())
         code = ExitCode.DEGRADED if refusals or (result and result.gap) else ExitCode.OK
-        execute.exit_with_outcome(platform, invocation, code, message, clients, refusals=refusals)
+        command = f"  thems-jobs tamper --accept {','.join(refusal.subject for refusal in refusals)}"
+        advice = ("If all were intended, run:", command) if refusals else ()
+        execute.exit_with_outcome(platform, invocation, code, message, clients, refusals=refusals, advice=advice)

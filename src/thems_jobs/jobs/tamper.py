@@ -179,8 +179,7 @@ def describe_result(result: Result, zone: str) -> tuple[str, tuple[Refusal, ...]
     remedy = "If it was not intended, run thems-jobs incident."
     refusals = tuple(Refusal("tamper", one.id, one.describe(zone), "no change", remedy) for one in changes)
     if changes:
-        found, ids = format_count(len(changes), "suspicious change"), ",".join(change.id for change in changes)
-        return f"{found}.{gap} If all were intended: thems-jobs tamper --accept {ids}", refusals
+        return f"{format_count(len(changes), 'suspicious change')}.{gap}", refusals
     if result.is_first:
         return f"This is the first check: the shop as it is now has become the baseline.{gap}", ()
     return f"No suspicious change{' in the database' if gap else ''}.{gap}", ()

@@ -42,16 +42,19 @@ CONNECT_S, POLL_S = 90.0, 2.0  # until the proxies have found the new cluster
 OLD_PASSWORD = "The restored database accepts an old password of {}. Revoke it: thems-jobs provision"  # noqa: S105
 
 
-def observe_release(clients: Clients, facts: Facts, backup: Backup) -> RecoveryFacts:
+def observe_release(platform: Platform, clients: Clients, facts: Facts, backup: Backup) -> RecoveryFacts:
     """Return the release of a backup, and whether its archive still exists."""
     backups = get_backups(clients)
     found = find_deployment(backups.journal, backup.point_at) if backups and clients.archives else None
-    if found and found.release != facts.known_record.delivered.release:
-        try:
-            open_release_archive(clients, facts, found.release).close()
-        except StepFailed:
-            return RecoveryFacts(is_lost=True)
-    return RecoveryFacts(found)
+    if not (backups and found and platform.shop) or found.release == facts.known_record.delivered.release:
+        return RecoveryFacts(found)
+    try:
+        open_release_archive(clients, facts, found.release).close()
+    except StepFailed:
+        return RecoveryFacts(is_lost=True)
+    current = read_current(platform, backups.journal, facts.known_record.delivered)
+    _, secrets = SiteFiles(platform.shop).read_cached_secrets()
+    return RecoveryFacts(found, warnings=history.warn_of_return(current, found, secrets))
 
 
 def save_state(platform: Platform, clients: Clients, facts: Facts, backup: Backup, orders: Sequence[Order]) -> None:

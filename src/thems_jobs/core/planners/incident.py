@@ -67,7 +67,7 @@ def list_remaining_work(
         return [*lines, f"• The tamper check {found}, so the recovery point is unknown. Search the evidence."]
     return [
         *lines, "• The tamper check has found these changes. A new user can still log in, and a REST API key works:",
-        *(f"  {one.describe(zone)}" for one in changes or ()),
-        "• Undo those that remain, or restore the last recovery point before the first one:",
+        *(f"  {one.id}: {one.describe(zone)}" for one in changes or ()),
+        "• Undo those that remain. Or restore the last recovery point before the first one, and run incident again:",
         f"  thems-jobs restore --to {format_local_iso(int(clean_at), zone)}",
     ]  # fmt: skip

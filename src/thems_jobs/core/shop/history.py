@@ -1,7 +1,7 @@
 """The release history: which release was live at any recovery point. It is stored with the backups."""
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
 from thems_jobs.core.shop import lockfile
@@ -20,10 +20,15 @@ class Deployment:
     before: str = ""  # what a rollback returns to
 
     @property
+    def live_lock(self) -> Lock:
+        """The lock of `release`, also after a rollback."""
+        is_undone = self.lock.before and self.lock.release == self.undone
+        return lockfile.roll_back_lock(self.lock, self.release) if is_undone else self.lock
+
+    @property
     def blocked(self) -> dict[str, str]:
         """The blocked versions with their reasons, including those that the rollback implies."""
-        is_undone = self.lock.before and self.lock.release == self.undone
-        return dict((lockfile.roll_back_lock(self.lock, self.release) if is_undone else self.lock).left_out)
+        return dict(self.live_lock.left_out)
 
 
 @dataclass(frozen=True)
@@ -32,6 +37,15 @@ class RecoveryFacts:
 
     deployment: Deployment | None = None
     is_lost: bool = False
+    warnings: tuple[str, ...] = ()  # about returning to it
+
+
+def warn_of_return(current: Deployment, older: Deployment, secrets: Collection[str]) -> tuple[str, ...]:
+    """Return a warning if a return to `older` brings back a value of these secret constants."""
+    if current.release == older.release or not current.lock.release:
+        return ()
+    lock = lockfile.record_previous_versions(older.live_lock, current.live_lock)
+    return lockfile.warn_of_old_secrets(lock, secrets, lock.release)
 
 
 def format_deployment(deployment: Deployment) -> str:

@@ -115,7 +115,7 @@ def warn_of_old_secrets(lock: Lock, secrets: Collection[str], undone: str) -> tu
     """Return a warning if the release `undone` is the lock's, and has replaced one of these secret constants."""
     names = [name for name in secrets if lock.release == undone and lock.before.get(f"{SITE}constants/{name}")]
     remedy = "If they have leaked, deploy a release without them at once."
-    return (f"The rollback brings back the previous secrets in {', '.join(names)}. {remedy}",) if names else ()
+    return (f"The older release has the previous secrets in {', '.join(names)}. {remedy}",) if names else ()
 
 
 def _is_explained(undone: Lock) -> bool:

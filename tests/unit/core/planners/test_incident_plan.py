@@ -38,4 +38,5 @@ def test_a_refused_replacement_does_not_hold_back_the_containment() -> None:
 def test_the_recovery_point_precedes_the_first_change() -> None:
     changes = [Change(f"webhook {at}", ("a",), True, at + 0.9, at + 150) for at in (7300, 3610)]
     assert ":00:10+" in list_remaining_work(PLATFORM, changes, has_rotated=True)[-1]
+    assert all(f"  {one.id}: " in str(list_remaining_work(PLATFORM, changes, has_rotated=True)) for one in changes)
     assert "recovery point is unknown" in list_remaining_work(PLATFORM, (), has_rotated=True)[-1]

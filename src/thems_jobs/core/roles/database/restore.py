@@ -126,7 +126,8 @@ def _plan_release(platform: Platform, facts: Facts) -> Plan:
     if release == live:
         return replace(steps, notes=(f"Release {release[:12]} was live then, and stays.",))
     later = " The next wordpress-update deploys the newer versions again: if one did the damage, pin it first."
-    return replace(steps, notes=(f"Release {release[:12]} was live then, and returns.{later if live else ''}",))
+    note = f"Release {release[:12]} was live then, and returns.{later if live else ''}"
+    return replace(steps, notes=(note,), warnings=(*steps.warnings, *found.warnings))
 
 
 def _add_shop(steps: Sequence[Step], release: Plan, first: str) -> list[Step]:

@@ -18,7 +18,8 @@ from thems_jobs.core.roles.database.members import NIL_UUID
 from thems_jobs.core.roles.database.replay import Target
 from thems_jobs.core.runs import approval
 from thems_jobs.core.shop.deploy import InstalledReleases
-from thems_jobs.core.shop.history import Deployment, RecoveryFacts
+from thems_jobs.core.shop.history import Deployment, RecoveryFacts, warn_of_return
+from thems_jobs.core.shop.lockfile import Lock, Locked
 
 OLD = "shop-db-3-20261201T010000Z"
 NAMES = ("shop-db-1", "shop-db-2", "shop-db-3")
@@ -310,6 +311,19 @@ def with_release(recovery: RecoveryFacts, live: str = NOW) -> Facts:
     web = {one.name: InstalledReleases(live, frozenset({live})) for one in facts.list_machines("web")}
     assert web
     return seeing(facts, record=Record(delivered=ReleaseState(live)), installed=web).updated(recovery)
+
+
+def test_a_restore_warns_of_the_secrets_of_an_older_release() -> None:
+    old, new = (Locked("", "", digit * 64) for digit in "12")
+    then = Deployment(THEN, lock=Lock({"site/constants/AUTH_KEY": old, "site/constants/ERP_TOKEN": old}, THEN))
+    now = Lock({"site/constants/ERP_TOKEN": old, "site/constants/SHIP_TOKEN": new}, NOW)
+    secrets = ["AUTH_KEY", "ERP_TOKEN", "SHIP_TOKEN"]
+    warnings = warn_of_return(Deployment(NOW, lock=now), then, secrets)
+    assert "previous secrets in AUTH_KEY. " in str(plan(with_release(RecoveryFacts(then, warnings=warnings))).warnings)
+
+    rolled_back = Deployment("c" * 64, NOW, replace(now, before={"site/constants/AUTH_KEY": old}))
+    assert warn_of_return(rolled_back, then, secrets) == (), "they are back already"
+    assert warn_of_return(Deployment(""), then, secrets) == (), "an empty site has no newer ones"
 
 
 @pytest.mark.parametrize("live", [NOW, ""], ids=["a newer release", "an empty site"])
