@@ -9,12 +9,12 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
-from urllib.parse import urljoin, urlsplit
+from urllib.parse import unquote, urljoin, urlsplit
 
 from thems_jobs.errors import StepFailed
 
 if TYPE_CHECKING:
-    from playwright.sync_api import BrowserContext, Page, Request, Route
+    from playwright.sync_api import BrowserContext, Page, Request, Response, Route
 
 PROGRAMS = ("chromium", "google-chrome")
 PAGE_MS = 60_000.0  # the first pages of a new release take seconds each
@@ -166,7 +166,7 @@ class BrowserSession:
         page = self.context.new_page()
         page.set_default_timeout(STEP_MS)
         page.on("pageerror", lambda error: self.faults.add(f"{path}: {error}"))
-        page.on("response", lambda reply: self._record_fault(reply.url, f"returns {reply.status}", reply.status >= 400))
+        page.on("response", lambda reply: self._record_fault(reply.url, f"returns {reply.status}", _is_error(reply)))
         page.on(
             "requestfailed",
             lambda request: self._record_fault(request.url, "does not respond", request.failure == REFUSED),
@@ -246,6 +246,11 @@ def open_browser(site: str, machine: str, balancers: str, pictures: str = "") ->
             yield BrowserSession(context, site)
         finally:
             browser.close()
+
+
+def _is_error(response: Response) -> bool:
+    """WooCommerce 11.4 answers 409 if two of the checkout page's own requests overlap. That fails no order."""
+    return response.status >= 400 and not (response.status == 409 and "/wc/store/v1/checkout" in unquote(response.url))
 
 
 def _is_adding(request: Request) -> bool:
