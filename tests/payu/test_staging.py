@@ -45,10 +45,11 @@ def test_a_payment_through_payu_is_tested(shop: Shop, trial: Path, monkeypatch: 
     assert faults(), "a plugin that breaks payments must be detected"
 
 
-# As if another request of the page had saved the session meanwhile. WooCommerce 11.4.1 then refuses a PUT with 409.
+# As if another request of the page had saved the session while the first order is sent.
 OVERLAP = """<?php add_action('woocommerce_load_cart_from_session', function () {
     global $wpdb;
-    if (($_SERVER['HTTP_X_HTTP_METHOD_OVERRIDE'] ?? '') === 'PUT') {
+    $is_order = $_SERVER['REQUEST_METHOD'] === 'POST' && !isset($_SERVER['HTTP_X_HTTP_METHOD_OVERRIDE']);
+    if ($is_order && str_contains(urldecode($_SERVER['REQUEST_URI']), 'v1/checkout') && add_option('overlapped')) {
         $session = serialize(['saved' => microtime()] + WC()->session->get_session_data());
         $key = ['session_key' => WC()->session->get_customer_id()];
         $wpdb->update("{$wpdb->prefix}woocommerce_sessions", ['session_value' => $session], $key);
@@ -57,13 +58,11 @@ OVERLAP = """<?php add_action('woocommerce_load_cart_from_session', function () 
 
 
 @pytest.mark.woocommerce
-def test_overlapping_requests_of_the_checkout_page_are_no_fault(shop: Shop, trial: Path) -> None:
+def test_overlapping_requests_of_the_checkout_page_fail_no_test_order(shop: Shop, trial: Path) -> None:
     trial.with_name("broken.php").write_text(OVERLAP)
-    conflicts = []
     with browser.open_browser(shop.url, shop.machines[1], shop.machines[1]) as visitor:
-        visitor.context.on("response", lambda reply: conflicts.append(reply.url) if reply.status == 409 else None)
         faults = visitor.place_order(by_payu=True).faults
-    print(conflicts, faults)
+    assert shop.ask("return delete_option('overlapped');")
     assert not [fault for fault in faults if "checkout" in fault or browser.NO_ORDER in fault]
 
 

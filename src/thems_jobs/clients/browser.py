@@ -9,12 +9,14 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
-from urllib.parse import unquote, urljoin, urlsplit
+from urllib.parse import urljoin, urlsplit
+
+from tenacity import retry, retry_if_result, stop_after_attempt, wait_fixed
 
 from thems_jobs.errors import StepFailed
 
 if TYPE_CHECKING:
-    from playwright.sync_api import BrowserContext, Page, Request, Response, Route
+    from playwright.sync_api import APIResponse, BrowserContext, Page, Request, Route
 
 PROGRAMS = ("chromium", "google-chrome")
 PAGE_MS = 60_000.0  # the first pages of a new release take seconds each
@@ -166,7 +168,7 @@ class BrowserSession:
         page = self.context.new_page()
         page.set_default_timeout(STEP_MS)
         page.on("pageerror", lambda error: self.faults.add(f"{path}: {error}"))
-        page.on("response", lambda reply: self._record_fault(reply.url, f"returns {reply.status}", _is_error(reply)))
+        page.on("response", lambda reply: self._record_fault(reply.url, f"returns {reply.status}", reply.status >= 400))
         page.on(
             "requestfailed",
             lambda request: self._record_fault(request.url, "does not respond", request.failure == REFUSED),
@@ -217,8 +219,7 @@ def open_browser(site: str, machine: str, balancers: str, pictures: str = "") ->
         url = request._replace(scheme=target.scheme, netloc=target.netloc).geturl()
         headers = {**route.request.all_headers(), "host": request.netloc, "x-forwarded-proto": site_url.scheme}
         try:
-            # Apache may close an idle connection just as it is reused.
-            fetched = route.fetch(url=url, headers=headers, max_redirects=0, max_retries=2, timeout=PAGE_MS)
+            fetched = _fetch(route, url, headers)
         except _errors():
             return route.abort("connectionrefused")
         if fetched.status in (301, 302, 303, 307, 308) and route.request.resource_type == "document":
@@ -248,9 +249,14 @@ def open_browser(site: str, machine: str, balancers: str, pictures: str = "") ->
             browser.close()
 
 
-def _is_error(response: Response) -> bool:
-    """WooCommerce 11.4 answers 409 if two of the checkout page's own requests overlap. That fails no order."""
-    return response.status >= 400 and not (response.status == 409 and "/wc/store/v1/checkout" in unquote(response.url))
+@retry(
+    retry=retry_if_result(lambda fetched: fetched.status == 409), stop=stop_after_attempt(3), wait=wait_fixed(1),
+    retry_error_callback=lambda state: state.outcome.result() if state.outcome else None,
+)  # fmt: skip
+def _fetch(route: Route, url: str, headers: dict[str, str]) -> APIResponse:
+    """Repeat after a 409, as a customer would: WooCommerce 11.4 refuses a checkout that overlaps another request."""
+    # Apache may close an idle connection just as it is reused.
+    return route.fetch(url=url, headers=headers, max_redirects=0, max_retries=2, timeout=PAGE_MS)
 
 
 def _is_adding(request: Request) -> bool:
