@@ -22,6 +22,7 @@ from thems_jobs.lab import telegram
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.woocommerce, pytest.mark.timeout(2400)]
 ALERT = "The shop may be hacked"
 ROTATED = ("shop-key", "shop-database-password", "store-key")
+CREATE_PASSWORD = "WP_Application_Passwords::create_new_application_password(get_current_user_id(), ['name' => '{}']);"
 COUNT_PASSWORDS = "echo count(WP_Application_Passwords::get_user_application_passwords(get_current_user_id()));"
 
 
@@ -88,7 +89,11 @@ def test_an_incident_locks_the_attacker_out_while_customers_buy(shop: DatabaseSh
     shop.ssh(web[0], f"sudo -u shop truncate --size=200G /var/tmp/left-behind-{number}")
     began = time.time()
     with shopping(shop, changes_key=True):
-        run = shop.run("incident", "--evidence", str(shop.folder / f"evidence-{number}"), "--yes")
+        run = shop.start("incident", "--evidence", str(shop.folder / f"evidence-{number}"), "--yes")
+        run.until_step("end-sessions", within_s=600)
+        assert "already running" in shop.run("incident", "--yes", exit_code=4).said
+        run_php(shop, CREATE_PASSWORD.format(name := f"Back again {number}"))
+        assert run.wait(1800).code == 0, run
     shop.expect_no_ringing_alert(began, but=f"{ALERT}|shop-overloaded")  # 15 VMs on two cores are slow indeed
     print(run)
     assert intruder.visit("GET", "/wp-admin/").status_code == 302
@@ -97,6 +102,7 @@ def test_an_incident_locks_the_attacker_out_while_customers_buy(shop: DatabaseSh
     assert [name for name in ROTATED if (secrets / name).read_text() == before[name]] == []
     assert "as declared" in shop.run("provision", "--dry-run").said
     assert re.search(r"restore --to 20\S+", run.said)
+    assert name in str(run.report["advice"]), "it is revoked, but shows that the attacker was back"
 
     (folder,) = (shop.folder / f"evidence-{number}").iterdir()
     with tarfile.open(fileobj=io.BytesIO(decrypt(folder / f"{web[0].name}.tar.gz.age", secrets))) as archive:

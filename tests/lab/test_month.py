@@ -251,8 +251,11 @@ def restore_a_moment(month: Month) -> None:
         month.await_ring("Customers (probably )?cannot", time.time())
         month.run("maintenance", "on")
         run = month.run("restore", "--to", format_moment(moment), "--yes", codes=(0, 5))
+        restored_at = time.time()
         month.run("maintenance", "off")
         month.await_trade()
+    late = [one.text for one in telegram.read_messages(month.shop.layout) if one.rings and one.at > restored_at - 10]
+    assert "the database on" not in str(late), "the restore has stopped it, and has started it again"
     assert run.report_dir
     with (run.report_dir / "lost-orders.csv").open() as file:
         reported = {row["order"] for row in csv.DictReader(file) if row["effect"] == "lost"}

@@ -5,7 +5,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -20,11 +20,11 @@ from thems_jobs.errors import ThemsError
 from thems_jobs.run.invocation import Invocation
 
 if TYPE_CHECKING:
-    from thems_jobs.core.facts import Machine
+    from thems_jobs.core.facts import Facts, Machine
     from thems_jobs.core.job import Job
     from thems_jobs.core.outcome import Outcome
     from thems_jobs.core.schema.platform import Platform
-    from thems_jobs.core.tamper.baseline import Baseline
+    from thems_jobs.core.tamper.baseline import Baseline, Change
     from thems_jobs.ops.clients import Clients
 
 NO_SHOP = "The platform file has no `shop` on real VMs, so there is nothing to contain."
@@ -42,7 +42,8 @@ class Response:
     vms: "Job"
     folder: Path
     rotates: bool
-    baseline: "Baseline | None" = None
+    baseline: "Baseline | None" = None  # of the last tamper check
+    changes: "dict[str, Change]" = field(default_factory=dict)  # of all checks, by subject
     warnings: list[str] = field(default_factory=list)
 
 
@@ -62,22 +63,25 @@ def incident(
     from thems_jobs.cli.notes import add_notes
     from thems_jobs.core.planners.incident import extend_plan
     from thems_jobs.jobs import provision
-    from thems_jobs.jobs.incident import get_evidence_folder
+    from thems_jobs.jobs.incident import get_evidence_folder, lock_response
     from thems_jobs.ops.chores.sessions import observe_machines
 
     platform = execute.load_platform(invocation)
     execute.raise_usage_errors([] if platform.shop and not platform.reach.simulated else [NO_SHOP])
-    parent = evidence or get_evidence_folder(platform, invocation.platform_file or Path())
+    file = invocation.platform_file or Path()
+    parent = evidence or get_evidence_folder(platform, file)
     folder = parent.absolute() / f"incident-{platform.name}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
     rotates, tier = not os.environ.get("THEMS_SECRETS"), platform.balancing.web_tier  # Jenkins sets that variable
     if invocation.report_dir:
         execute.make_report_dir(invocation.report_dir)
-    with execute.connect(platform, invocation.report_dir) as (clients, clock):
-        web = [vm for vm in observe_machines(platform, clients).list_machines(tier) if vm.exists and not vm.temporary]
+    lock = nullcontext() if invocation.plan_only else lock_response(file)
+    with lock, execute.connect(platform, invocation.report_dir) as (clients, clock):
+        seen = observe_machines(platform, clients)
+        web = [vm for vm in seen.list_machines(tier) if vm.exists and not vm.temporary]
         # A rotation needs all tiers, and must not begin while an earlier one is unfinished.
         parameters = provision.Parameters((*platform.tiers,) if rotates else (tier,), tuple(vm.name for vm in web))
         vms = provision.job(platform, parameters, clients)
-        extend = partial(extend_plan, platform, f"{parent}", rotates)
+        extend = partial(extend_plan, platform, f"{parent}", rotates, salts=_check_salts(platform, clients, seen))
         overview = add_notes(replace(vms, name="incident", plan=lambda facts: extend(vms.plan(facts))))
         if invocation.plan_only:
             raise typer.Exit(int(execute.preview(overview, invocation, clock).exit))
@@ -109,6 +113,7 @@ def _perform(response: Response, running: stages.Stages) -> None:
         running.clients = response.clients = reopen_clients(platform, clients)
         if not running.run(provision.job(platform, provision.Parameters(), running.clients), "rotation", True):
             return
+    _check_for_tampering(response)  # the hacked web servers have served for minutes since the first check
     running.perform(platform, planner.END_AGAIN, end_sessions)
 
 
@@ -135,6 +140,14 @@ def _check_for_tampering(response: Response) -> None:
         response.warnings.append(f"The tamper check has failed, so newer changes are not listed: {error}")
         with suppress(ThemsError):
             response.baseline = read_baseline(clients)[1]
+    response.changes |= {change.subject: change for change in response.baseline.changes} if response.baseline else {}
+
+
+def _check_salts(platform: "Platform", clients: "Clients", facts: "Facts") -> list[str]:
+    from thems_jobs.jobs.incident import read_live_lock, warn_of_own_salts
+
+    live = read_live_lock(platform, clients, facts.known_record)
+    return warn_of_own_salts(platform.shop, live) if platform.shop else []
 
 
 def _sync_jenkins(platform: "Platform", invocation: Invocation) -> list[str]:
@@ -150,17 +163,14 @@ def _conclude(response: Response, done: "dict[str, Outcome]", end: "Callable[...
     from thems_jobs.core.outcome import ExitCode, build_machine_rows
     from thems_jobs.core.planners.incident import list_remaining_work
     from thems_jobs.jobs import provision
-    from thems_jobs.jobs.incident import warn_of_own_salts
 
-    platform, clients, first = response.platform, response.clients, response.baseline
-    _check_for_tampering(response)  # the hacked web servers have served for minutes since the first check
-    checks = [baseline for baseline in (first, response.baseline) if baseline]
-    changes = [*{change.subject: change for baseline in checks for change in baseline.changes}.values()]
+    platform, clients = response.platform, response.clients
     vms = provision.job(platform, provision.Parameters(), clients)
     _, facts, problems = stages.inspect_result(vms, clients)
-    salts = warn_of_own_salts(platform.shop) if platform.shop else []
+    salts = _check_salts(platform, clients, facts)
     warnings = tuple(dict.fromkeys((*response.warnings, *salts, *stages.list_warnings(done, vms), *problems)))
-    advice = list_remaining_work(platform, changes if checks else None, response.rotates, salts)
+    changes = [*response.changes.values()] if response.changes or response.baseline else None
+    advice = list_remaining_work(platform, changes, response.rotates, salts)
     rotated = "their secrets are rotated" if response.rotates else "their secrets are NOT rotated yet"
     rotated += ", but NOT WordPress' salts" if salts and response.rotates else ""
     message = f"All sessions are ended, the web servers are new, and {rotated}. Evidence: {response.folder}"

@@ -1,12 +1,14 @@
 """The effects of `incident` that no other job has: evidence, the end of all sessions, and new secrets."""
 
+import fcntl
 import hashlib
 import shlex
 import shutil
 import signal
 import subprocess
 import threading
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO
 
@@ -15,16 +17,20 @@ from thems_jobs.clients.backups.bucket import encrypt_file
 from thems_jobs.core.facts import Machine
 from thems_jobs.core.planners.incident import list_known_secrets
 from thems_jobs.core.preset import BACKUPS
+from thems_jobs.core.record import Record
 from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.roles.database.orders import PREFIX_QUERY
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.shop import ShopConfig
 from thems_jobs.core.shop.extras import KEYS
-from thems_jobs.errors import StepFailed, ThemsError
+from thems_jobs.core.shop.lockfile import SITE, Lock
+from thems_jobs.errors import Refused, StepFailed, ThemsError
+from thems_jobs.ops.binlog_archive import get_backups
 from thems_jobs.ops.chores.dump import build_dump_command
 from thems_jobs.ops.chores.sessions import CLIENT, choose_member
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.init.secrets import make_directory, replace_password
+from thems_jobs.ops.release_history import read_current
 from thems_jobs.ops.shop.repository import SiteFiles
 
 TIMEOUT_S = 600.0
@@ -40,6 +46,24 @@ CREDENTIALS = (
 def get_evidence_folder(platform: Platform, platform_file: Path) -> Path:
     """Return the default directory for evidence: the share of the audit log, or else one that git ignores."""
     return Path(platform.audit_folder) if platform.audit_folder else platform_file.absolute().parent / BACKUPS
+
+
+@contextmanager
+def lock_response(platform_file: Path) -> Iterator[None]:
+    """Raise Refused if another `incident` runs with this platform file.
+
+    The lease would not do: a run releases it between its stages, and the other one would build VMs with secrets that
+    the database does not know yet.
+    """
+    with platform_file.open() as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            remedy = "Let it finish: thems-jobs status shows its progress. Nothing was changed."
+            raise Refused("incident", "incident", "another one is already running.", remedy) from error
+        except OSError:  # NFS locks only files that are open for writing. That must not stop the response.
+            pass
+        yield
 
 
 def save_evidence(platform: Platform, clients: Clients, web: Sequence[Machine], folder: Path) -> list[str]:
@@ -129,12 +153,25 @@ def generate_secrets(platform: Platform) -> None:
         replace_password(Path(file))
 
 
-def warn_of_own_salts(shop: ShopConfig) -> list[str]:
-    """Return a warning if the site manifest sets WordPress' keys or salts, so that a new shop key leaves them valid."""
+def read_live_lock(platform: Platform, clients: Clients, record: Record) -> Lock:
+    """Return the lock of the live release. It is empty if neither the history nor the lock file can tell."""
+    with suppress(ThemsError):
+        if backups := get_backups(clients):
+            return read_current(platform, backups.journal, record.delivered).live_lock
+    return Lock()
+
+
+def warn_of_own_salts(shop: ShopConfig, live: Lock) -> list[str]:
+    """Return a warning if WordPress' keys or salts are constants, so that a new shop key leaves them valid.
+
+    After a restore or a rollback, the `live` release may have constants that the site manifest no longer has.
+    """
+    known, deploy = "The attacker still knows WordPress' salts", "thems-jobs wordpress-update"
     try:
         constants = SiteFiles(shop).load_manifest().constants
     except ThemsError as error:
         return [f"Check that the site manifest does not set {KEYS[0]} and the other salts. It cannot be read: {error}"]
-    remedy = "Remove them from its constants, and run: thems-jobs wordpress-update"
-    own = ", ".join(name for name in KEYS if name in constants)
-    return [f"The attacker still knows WordPress' salts: the site manifest sets {own}. {remedy}"] if own else []
+    if own := ", ".join(name for name in KEYS if name in constants):
+        return [f"{known}: the site manifest sets {own}. Remove them from its constants, and run: {deploy}"]
+    own = ", ".join(name for name in KEYS if f"{SITE}constants/{name}" in live.parts)
+    return [f"{known}: the live release sets {own}. Deploy one without them: {deploy}"] if own else []

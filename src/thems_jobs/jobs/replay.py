@@ -29,6 +29,7 @@ from thems_jobs.ops.chores.dump import save_dump, stream_dump
 from thems_jobs.ops.clients import Clients, build_job, require_database_clients
 from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.perform import perform
+from thems_jobs.ops.reopen import observe_release
 from thems_jobs.ops.roles.database import fetch_lost_orders
 
 
@@ -102,7 +103,8 @@ def _describe(
     if export:
         return (replayed, *prepared.warnings)
     lost = orders.describe_loss(fetch_lost_orders(platform, clients, facts, prepared.at, None))
-    return (replayed, *prepared.warnings, "A second plan then restores the result.", *lost)
+    secrets = observe_release(platform, clients, facts, prepared.at).warnings
+    return (replayed, *prepared.warnings, "A second plan then restores the result.", *lost, *secrets)
 
 
 def perform_steps(

@@ -158,7 +158,7 @@ def observe_job(
     backup = restore.find_backup(known.backups, source)
     if backup and previous is None:
         facts = facts.updated(replace(known, loss=tuple(describe_loss(_fetch_loss(platform, clients, facts, backup)))))
-        facts = facts.updated(reopen.observe_release(platform, clients, facts, backup))
+        facts = facts.updated(reopen.observe_release(platform, clients, facts, backup.point_at))
     elif previous:
         facts = facts.updated(replace(known, loss=previous.get(DatabaseFacts).loss)).updated(
             previous.get(RecoveryFacts)

@@ -42,10 +42,10 @@ CONNECT_S, POLL_S = 90.0, 2.0  # until the proxies have found the new cluster
 OLD_PASSWORD = "The restored database accepts an old password of {}. Revoke it: thems-jobs provision"  # noqa: S105
 
 
-def observe_release(platform: Platform, clients: Clients, facts: Facts, backup: Backup) -> RecoveryFacts:
-    """Return the release of a backup, and whether its archive still exists."""
+def observe_release(platform: Platform, clients: Clients, facts: Facts, at: float) -> RecoveryFacts:
+    """Return the release of a Unix time, and whether its archive still exists."""
     backups = get_backups(clients)
-    found = find_deployment(backups.journal, backup.point_at) if backups and clients.archives else None
+    found = find_deployment(backups.journal, at) if backups and clients.archives else None
     if not (backups and found and platform.shop) or found.release == facts.known_record.delivered.release:
         return RecoveryFacts(found)
     try:

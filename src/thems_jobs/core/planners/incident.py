@@ -24,8 +24,8 @@ def list_known_secrets(platform: Platform) -> dict[str, str]:
     return found | ({store.key_file: "the object storage key"} if store and store.cluster and shop.uploads else {})
 
 
-def extend_plan(platform: Platform, folder: str, rotates: bool, replacing: Plan) -> Plan:
-    """Return the plan that replaces the web servers, between the other steps.
+def extend_plan(platform: Platform, folder: str, rotates: bool, replacing: Plan, salts: Sequence[str] = ()) -> Plan:
+    """Return the plan that replaces the web servers, between the other steps. `salts` are warnings about them.
 
     A refusal of the replacement becomes a warning: evidence and sessions cannot wait for it.
     """
@@ -36,14 +36,15 @@ def extend_plan(platform: Platform, folder: str, rotates: bool, replacing: Plan)
     ]
     if replacing.refusals:
         warnings = tuple(f"The web servers cannot be replaced yet: {refusal}" for refusal in replacing.refusals)
-        return Plan(first, warnings=warnings, notes=tuple(notes))
+        return Plan(first, warnings=(*warnings, *salts), notes=tuple(notes))
     if rotates:
         notes.append(f"Rotated: {', '.join(list_known_secrets(platform).values())}. Guests lose their carts.")
         notes += ["Then jobs-sync apply gives Jenkins the new secrets."] if platform.jenkins.url else []
     else:
         notes.append("No secret is rotated, because a build cannot change its credentials.")
     later = [step if step.after else add_predecessors(step, frozenset({END_SESSIONS.key})) for step in replacing.steps]
-    return append_steps(replace(replacing, steps=(*first, *later)), [ROTATE, END_AGAIN][not rotates :], notes)
+    whole = replace(replacing, steps=(*first, *later), warnings=(*replacing.warnings, *salts))
+    return append_steps(whole, [ROTATE, END_AGAIN][not rotates :], notes)
 
 
 def list_remaining_work(
@@ -65,8 +66,9 @@ def list_remaining_work(
     if (clean_at := find_last_clean(changes or ())) is None:
         found = "has not run" if changes is None else "found no change"
         return [*lines, f"• The tamper check {found}, so the recovery point is unknown. Search the evidence."]
+    state = "Application passwords are revoked, but a new user can still log in, and a REST API key works"
     return [
-        *lines, "• The tamper check has found these changes. A new user can still log in, and a REST API key works:",
+        *lines, f"• The tamper check has found these changes. {state}:",
         *(f"  {one.id}: {one.describe(zone)}" for one in changes or ()),
         "• Undo those that remain. Or restore the last recovery point before the first one, and run incident again:",
         f"  thems-jobs restore --to {format_local_iso(int(clean_at), zone)}",

@@ -50,6 +50,7 @@ class MaintenanceWindow:
 
         def perform(steps: Sequence[Step], facts: Facts) -> Mapping[str, StepResult]:
             self._announce([facts.machines[s.target] for s in steps if s.target in facts.machines])
+            self._drained |= {step.target for step in steps if step.action is Action.STOP_DB}  # as in a restore
             done = job.perform(steps, facts)
             for step in steps:
                 if step.action in FINAL_ACTIONS and step.target in self._ends:

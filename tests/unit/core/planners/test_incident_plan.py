@@ -23,6 +23,10 @@ def test_evidence_comes_first_and_secrets_after_the_replacement() -> None:
     assert all(earlier.key in later.after for earlier, later in pairwise(steps))
 
 
+def test_the_plan_warns_of_salts_that_stay() -> None:
+    assert extend_plan(PLATFORM, "share", True, Plan((CLONE,)), ["salts stay"]).warnings == ("salts stay",)
+
+
 def test_a_build_rotates_nothing_and_says_so() -> None:
     assert ROTATE.key not in {step.key for step in extend_plan(PLATFORM, "share", False, Plan((CLONE,))).steps}
     assert "where their files are" in str(list_remaining_work(PLATFORM, (), has_rotated=False))
