@@ -102,7 +102,7 @@ def test_an_incident_locks_the_attacker_out_while_customers_buy(shop: DatabaseSh
     assert [name for name in ROTATED if (secrets / name).read_text() == before[name]] == []
     assert "as declared" in shop.run("provision", "--dry-run").said
     assert re.search(r"restore --to 20\S+", run.said)
-    assert name in str(run.report["advice"]), "it is revoked, but shows that the attacker was back"
+    assert all(one in str(run.report["advice"]) for one in ("sync", name)), "both are revoked, and show the attacker"
 
     (folder,) = (shop.folder / f"evidence-{number}").iterdir()
     with tarfile.open(fileobj=io.BytesIO(decrypt(folder / f"{web[0].name}.tar.gz.age", secrets))) as archive:

@@ -43,7 +43,7 @@ class Response:
     folder: Path
     rotates: bool
     baseline: "Baseline | None" = None  # of the last tamper check
-    changes: "dict[str, Change]" = field(default_factory=dict)  # of all checks, by subject
+    changes: "dict[str, Change]" = field(default_factory=dict)  # of all checks, by ID
     warnings: list[str] = field(default_factory=list)
 
 
@@ -140,7 +140,8 @@ def _check_for_tampering(response: Response) -> None:
         response.warnings.append(f"The tamper check has failed, so newer changes are not listed: {error}")
         with suppress(ThemsError):
             response.baseline = read_baseline(clients)[1]
-    response.changes |= {change.subject: change for change in response.baseline.changes} if response.baseline else {}
+    for change in response.baseline.changes if response.baseline else ():
+        response.changes.setdefault(change.id, change)  # the earliest one decides the recovery point
 
 
 def _check_salts(platform: "Platform", clients: "Clients", facts: "Facts") -> list[str]:
