@@ -13,6 +13,8 @@ from thems_jobs.core.times import format_local_iso
 EVIDENCE, END_SESSIONS = Step(Action.SAVE_EVIDENCE, "shop"), Step(Action.END_SESSIONS, "shop")
 # A hacked web server may have created sessions meanwhile.
 ROTATE, END_AGAIN = Step(Action.ROTATE_SECRETS, "shop"), Step(Action.END_SESSIONS, "shop, again")
+# Their fingerprints in the lock file are HMACs with the shop key.
+NEW_FINGERPRINTS = '• With the new shop key, the next plan calls all secret constants "changed". None is rotated.'
 
 
 def list_known_secrets(platform: Platform) -> dict[str, str]:
@@ -62,6 +64,7 @@ def list_remaining_work(
         "• Update or remove the hacked plugin. Until then, the attacker can return.",
         *([] if has_rotated else ["• Rotate the platform's secrets: run thems-jobs incident where their files are."]),
         f"• Rotate {', '.join(keys)}, and the staff's passwords and second factors.",
+        *([NEW_FINGERPRINTS] if has_rotated else []),
     ]
     if (clean_at := find_last_clean(changes or ())) is None:
         found = "has not run" if changes is None else "found no change"

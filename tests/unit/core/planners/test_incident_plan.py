@@ -27,6 +27,11 @@ def test_the_plan_warns_of_salts_that_stay() -> None:
     assert extend_plan(PLATFORM, "share", True, Plan((CLONE,)), ["salts stay"]).warnings == ("salts stay",)
 
 
+def test_a_new_shop_key_is_not_mistaken_for_new_secret_constants() -> None:
+    said = ["None is rotated" in str(list_remaining_work(PLATFORM, (), has_rotated)) for has_rotated in (True, False)]
+    assert said == [True, False]
+
+
 def test_a_build_rotates_nothing_and_says_so() -> None:
     assert ROTATE.key not in {step.key for step in extend_plan(PLATFORM, "share", False, Plan((CLONE,))).steps}
     assert "where their files are" in str(list_remaining_work(PLATFORM, (), has_rotated=False))
