@@ -61,10 +61,14 @@ class GaleraMachines:
         self._run_for_state(name, address, ["bootstrap", *position, "--absent", ",".join(absent)])
 
     def block_clients(self, name: str, address: str, port: int, sources: Sequence[str]) -> None:
-        """Drop connections from these IP addresses to a port, until the next call or reboot. Raise StepFailed."""
+        """Reject connections from these IP addresses to a port, until the next call or reboot. Raise StepFailed.
+
+        Dropping them would make PHP wait, because the node passes its health check.
+        """
         rules = f"table inet {BLOCK_TABLE}\ndelete table inet {BLOCK_TABLE}\n"
         if sources:
-            rule = f"{'ip6' if ':' in sources[0] else 'ip'} saddr {{ {', '.join(sources)} }} tcp dport {port} drop"
+            clients = f"{'ip6' if ':' in sources[0] else 'ip'} saddr {{ {', '.join(sources)} }}"
+            rule = f"{clients} tcp dport {port} reject with tcp reset"
             rules += (
                 f"table inet {BLOCK_TABLE} {{\nchain input {{\ntype filter hook input priority -1\n{rule}\n}}\n}}\n"
             )
