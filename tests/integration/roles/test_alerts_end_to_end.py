@@ -5,6 +5,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from functools import partial
 from http.client import HTTPConnection
@@ -251,6 +252,25 @@ def test_the_agent_reports_each_disk_and_service(site: Site, disk: Path) -> None
         for title in ("shop-php@a.service hung or crashed", "mariadb.service is down"):
             site.watch.reads(f"✅ Resolved: {title} (shop-db-1)", 90)
     site.watch.reads("shop-db-1 has stopped reporting to Zabbix", 150)
+
+
+def test_a_restart_of_mariadb_rings_for_the_database_but_not_for_the_monitor(site: Site) -> None:
+    hosts = {"shop-db-7": templates.DATABASE, "shop-monitor-1": templates.MACHINE}
+    desired = tuple(DesiredHost(name, tier=name.split("-")[1], template=one) for name, one in hosts.items())
+    site.client.apply_changes("shop", Changes(desired))
+    with ExitStack() as stack:
+        for name in hosts:
+            (folder := site.server.folder / name).mkdir()
+            check = "thems.heal,echo mariadb.service exited"
+            settings = {"Hostname": name, "ListenPort": free_port(), "UserParameter": check}
+            stack.enter_context(run_agent(folder, site.port, settings))
+        for name in hosts:
+            site.watch.reads(f"on {name}, mariadb.service exited", 180)
+        problems = site.server.ask("problem.get", search={"name": "mariadb.service exited"})
+    assert {one["name"]: one["severity"] for one in problems} == {
+        f"{triggers.MAYBE_NOTICED}: on shop-db-7, mariadb.service exited": "4",
+        f"{triggers.UNNOTICED}: on shop-monitor-1, mariadb.service exited": "2",
+    }
 
 
 def test_a_new_host_rings_only_when_its_agent_has_missed_a_retry(site: Site) -> None:

@@ -93,7 +93,7 @@ def build_export(there: Collection[str] = STOCK_TEMPLATES, runbook_url: str = ""
         linked = [one for one in (LINUX, *kind.templates) if one in there]
         galera = shop_items.build_galera_items(name) if name == DATABASE and kind.templates[0] in there else []
         items = [*build_vm_items(name), shop_items.build_disk_item(name), *galera]
-        return _template(name, kind.macros, linked, items, build_discovery_rules(name))
+        return _template(name, kind.macros, linked, items, build_discovery_rules(name, covers_monitor=name == MACHINE))
 
     platform_items = build_platform_items(PLATFORM) + shop_items.build_items(PLATFORM)
     templates = [

@@ -31,6 +31,7 @@ BACKGROUND_UNITS = (
     "^(ssh|rsyslog|victoria-logs|zabbix-[a-z0-9]+"
     "|thems-(alerts|busy|heal|logs|purge|ship|shop-check|watch|zabbix-[a-z]+))[.]"
 )
+MONITOR_UNITS = "^(haproxy|mariadb)[.]"  # on the monitor, these are such services too
 # JavaScript that turns a check's output into lines that begin with a unit.
 DOWN_LINES, HEAL_LINES = "value.split(' ')", "value.split('\\n')"
 
@@ -110,8 +111,9 @@ def build_vm_items(template: str) -> list[Json]:
     ]
 
 
-def build_discovery_rules(template: str) -> list[Json]:
+def build_discovery_rules(template: str, covers_monitor: bool) -> list[Json]:
     """Return the low-level discovery rules that give each service and each disk of a VM its own trigger."""
+    quiet = f"{BACKGROUND_UNITS}|{MONITOR_UNITS}" if covers_monitor else BACKGROUND_UNITS
     down, healed = f'/{template}/thems.down["{{#UNIT}}"]', f'/{template}/thems.heal["{{#UNIT}}"]'
     # A service that crashes again and again is seen running now and then.
     stopped = build_trigger(
@@ -125,20 +127,23 @@ def build_discovery_rules(template: str) -> list[Json]:
     )  # fmt: skip
     background = {
         "name": "Background services", "step": "1",
-        "filter": {"conditions": [{"macro": "{#UNIT}", "value": BACKGROUND_UNITS, "formulaid": "A"}]},
+        "filter": {"conditions": [{"macro": "{#UNIT}", "value": quiet, "formulaid": "A"}]},
         "operations": [{"operationobject": "TRIGGER_PROTOTYPE", "operator": "REGEXP", "severity": "WARNING"}],
     }  # fmt: skip
     return [
-        _discover_units(template, "thems.down", DOWN_LINES, stopped),
-        _discover_units(template, "thems.heal", HEAL_LINES, restarted) | {"overrides": [background]},
+        _discover_units(template, "thems.down", DOWN_LINES, stopped, quiet),
+        _discover_units(template, "thems.heal", HEAL_LINES, restarted, quiet) | {"overrides": [background]},
         _discover_disks(template),
     ]
 
 
-def _discover_units(template: str, key: str, lines: str, trigger: Json) -> Json:
-    """Return a rule that adds an item for each unit that the check `key` names. Its value is the unit's line, or ""."""
+def _discover_units(template: str, key: str, lines: str, trigger: Json, quiet: str) -> Json:
+    """Return a rule that adds an item for each unit that the check `key` names. Its value is the unit's line, or "".
+
+    `quiet` is the regex of the units that customers do not notice.
+    """
     unnoticed, noticed = (text.removeprefix("Customers ") for text in (UNNOTICED, MAYBE_NOTICED))
-    effect = f"/{BACKGROUND_UNITS}/.test(line) ? '{unnoticed}' : '{noticed}'"
+    effect = f"/{quiet}/.test(line) ? '{unnoticed}' : '{noticed}'"
     units = f"map(function (line) {{ return {{'{{#UNIT}}': line.split(' ')[0], '{{#EFFECT}}': {effect}}}; }})"
     own = "filter(function (line) { return line.split(' ')[0] === '{#UNIT}'; })"
     dependent = {"type": "DEPENDENT", "delay": "0", "master_item": {"key": key}}
