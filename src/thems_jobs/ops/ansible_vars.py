@@ -37,6 +37,8 @@ def collect_variables(platform: Platform, tier: str) -> dict[str, Any]:
     found["base_firewall_rules"] = render_rules(platform, tier)
     for other in platform.tiers:
         found |= get_effects(platform, other).variables_for_all(platform, other)
+    if platform.logs:
+        found["log_shipper_health"] = asdict(platform.tiers[tier].health)
     if platform.zabbix:
         found["zabbix_agent_server"] = get_server_address(platform.zabbix, platform.logs.vip if platform.logs else "")
         found["zabbix_agent_health"] = asdict(platform.tiers[tier].health)

@@ -71,16 +71,22 @@ def test_a_donor_runs_mariadb_s_own_script_without_its_wait(tmp_path: Path) -> N
     assert changed == [("sleep 10", 'wsrep_log_info "Retrying until the joiner listens"')]
 
 
-def test_a_vm_logs_the_load_of_its_busiest_minute(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("health", "percent"), [("/200", 75), ("/503", 0)])
+def test_a_vm_logs_the_load_of_its_busiest_minute_once_it_is_healthy(
+    tmp_path: Path, port: int, health: str, percent: int
+) -> None:
+    """A staging test's database never is, and must not make the report advise larger servers."""
+    (tmp_path / "hostname").write_text("#!/bin/sh\necho 127.0.0.1 192.0.2.1\n")
     (tmp_path / "nproc").write_text("#!/bin/sh\necho 2\n")
     (tmp_path / "sleep").write_text(f"#!/bin/sh\ncd {tmp_path}\n{A_MINUTE}")
-    for name in ("nproc", "sleep"):
+    for name in ("hostname", "nproc", "sleep"):
         (tmp_path / name).chmod(0o755)
     (tmp_path / "cpu.stat").write_text("usage_usec 9000000000000\n")
     program = BUSY.read_text().replace("/sys/fs/cgroup", str(tmp_path))
     found = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}"}
-    done = subprocess.run(["sh", "-c", program], env=found, capture_output=True, text=True, check=False)
-    assert done.stdout == "75 % busy in the busiest minute of ten\n", done.stderr
+    command = ["sh", "-c", program, "thems-busy", str(port), health, "200"]
+    done = subprocess.run(command, env=found, capture_output=True, text=True, check=False)
+    assert done.stdout == f"{percent} % busy in the busiest minute of ten\n", done.stderr
 
 
 def test_sealing_a_template_removes_the_log_shipper_s_state(tmp_path: Path) -> None:

@@ -9,5 +9,7 @@ log_shipper_secrets: {}
 log_shipper_programs_digest: ""
 # Disk buffer for log server outages. vlagent allocates it in 500 MB chunks and drops the oldest when it is full.
 log_shipper_queue: 1GB
+# The tier's health check.
+log_shipper_health: {port: 80, path: /healthz, status: 200}
 # Spool directory: rsyslog writes the entries here, and vlagent ships them.
 log_shipper_folder: /var/log/thems
