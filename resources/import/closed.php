@@ -5,7 +5,7 @@
 $is_test = ($_SERVER['HTTP_USER_AGENT'] ?? '') === 'thems-jobs' && $_SERVER['REQUEST_METHOD'] === 'GET';
 header('Cache-Control: no-store', true, $is_test ? 200 : 503);
 header('Retry-After: 300');
-header('X-Maintenance: 1');  // as in thems-maintenance.php
+header('X-Maintenance: 1');  // as in thems-maintenance.php. To `status`, this time means an import
 ?>
 <!doctype html>
 <html lang="en">

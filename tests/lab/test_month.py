@@ -132,10 +132,14 @@ def import_the_shop(month: Month) -> None:
         run_old_php(old, f"update_option('woocommerce_thems_payu_settings', json_decode('{PAYU_SETTINGS}', true));")
         shutil.rmtree(layout.site)
         month.run("import", "convert", old.address, "--output", str(layout.site))
+        began = time.time()
         month.run("import", "copy", old.address, "--accept-visual-changes", "--yes")
+        assert "closed until the import's cut-over" in month.run("status", codes=(5,)).said
+        month.run("zabbix-sync")
         month.run("import", "cut-over", "--yes")
     assert int(run_php(shop, "echo count(get_option('active_plugins'));")) == len(PLUGINS) + 3
     month.run("tamper")
+    shop.expect_no_ringing_alert(began)
 
 
 def update_hourly(month: Month) -> None:

@@ -13,6 +13,7 @@ from thems_jobs.core.times import format_time
 
 INTERVAL_S, TIMEOUT_S = 15, 10  # between two checks; for each of a check's requests
 MAINTENANCE = "maintenance since "  # begins the check's result, before a Unix time
+IMPORTING = f"{MAINTENANCE}1"  # from resources/import/closed.php, which knows no time
 CANNOT_PAY = "cannot pay"  # begins it if only the payment would fail
 IS_CHECKED = "{$THEMS.SHOP.CHECKED}"  # host macro: 1 if the platform runs the check
 # Item name and unit, by field of QUERY. Each covers one minute.
@@ -119,6 +120,8 @@ def describe_maintenance(since: float, zone: str) -> str:
 
 def judge_health(problem: str, metrics: Mapping[str, float], zone: str = "UTC") -> Health:
     """Return the shop's health from the synthetic check's result ("" if it passed) and the metrics by name."""
+    if problem == IMPORTING:
+        return Health("The shop is closed until the import's cut-over: customers get a 503 page", "maintenance-mode")
     if problem.startswith(MAINTENANCE):
         return Health(describe_maintenance(float(problem.removeprefix(MAINTENANCE)), zone), "maintenance-mode")
     if problem:
