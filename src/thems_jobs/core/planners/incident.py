@@ -27,9 +27,10 @@ def list_known_secrets(platform: Platform) -> dict[str, str]:
 
 
 def extend_plan(platform: Platform, folder: str, rotates: bool, replacing: Plan, salts: Sequence[str] = ()) -> Plan:
-    """Return the plan that replaces the web servers, between the other steps. `salts` are warnings about them.
+    """Return the plan that replaces the web servers, between the other steps.
 
-    A refusal of the replacement becomes a warning: evidence and sessions cannot wait for it.
+    `salts` are the warnings about WordPress' salts. A refusal of the replacement becomes a warning too:
+    evidence and sessions cannot wait for it.
     """
     first = chain([EVIDENCE, END_SESSIONS])
     notes = [

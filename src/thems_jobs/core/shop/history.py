@@ -42,10 +42,9 @@ class RecoveryFacts:
 
 def warn_of_return(current: Deployment, older: Deployment, secrets: Collection[str]) -> tuple[str, ...]:
     """Return a warning if a return to `older` brings back a value of these secret constants."""
-    if current.release == older.release or not current.lock.release:
-        return ()
-    lock = lockfile.record_previous_versions(older.live_lock, current.live_lock)
-    return lockfile.warn_of_old_secrets(lock, secrets, lock.release)
+    now = current.live_lock.parts
+    returning = {key: part for key, part in older.live_lock.parts.items() if part != now.get(key)}
+    return lockfile.warn_of_returning_secrets(returning, secrets) if current.lock.release else ()
 
 
 def format_deployment(deployment: Deployment) -> str:

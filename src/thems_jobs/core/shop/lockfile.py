@@ -113,7 +113,12 @@ def roll_back_lock(lock: Lock, release: str) -> Lock:
 
 def warn_of_old_secrets(lock: Lock, secrets: Collection[str], undone: str) -> tuple[str, ...]:
     """Return a warning if the release `undone` is the lock's, and has replaced one of these secret constants."""
-    names = [name for name in secrets if lock.release == undone and lock.before.get(f"{SITE}constants/{name}")]
+    return warn_of_returning_secrets(lock.before if lock.release == undone else {}, secrets)
+
+
+def warn_of_returning_secrets(returning: Mapping[str, object], secrets: Collection[str]) -> tuple[str, ...]:
+    """Return a warning if one of these secret constants is among the lock entries, by key, that come back."""
+    names = [name for name in secrets if returning.get(f"{SITE}constants/{name}")]
     remedy = "If they have leaked, deploy a release without them at once."
     return (f"The older release has the previous secrets in {', '.join(names)}. {remedy}",) if names else ()
 

@@ -32,7 +32,7 @@ class MaintenanceWindow:
     def __init__(self, platform: Platform, clients: Clients) -> None:
         self._platform, self._clients = platform, clients
         self._ends = dict[str, float]()  # by VM name: when it leaves the window (Unix time)
-        self._drained = set[str]()  # only these stay in the window after the run
+        self._taken_down = set[str]()  # drained or stopped; only these stay in the window after the run
         self._wake, self._confirmed, self._ended = threading.Event(), threading.Event(), threading.Event()
         self._responsive = True
         self._thread: threading.Thread | None = None
@@ -50,7 +50,7 @@ class MaintenanceWindow:
 
         def perform(steps: Sequence[Step], facts: Facts) -> Mapping[str, StepResult]:
             self._announce([facts.machines[s.target] for s in steps if s.target in facts.machines])
-            self._drained |= {step.target for step in steps if step.action is Action.STOP_DB}  # as in a restore
+            self._taken_down |= {step.target for step in steps if step.action is Action.STOP_DB}  # as in a restore
             done = job.perform(steps, facts)
             for step in steps:
                 if step.action in FINAL_ACTIONS and step.target in self._ends:
@@ -66,7 +66,7 @@ class MaintenanceWindow:
 
         A hung VM is not added: its outage is not planned, so its alerts must arrive.
         """
-        self._drained |= {machine.name for machine in machines if machine.phase is Phase.DRAINING}
+        self._taken_down |= {machine.name for machine in machines if machine.phase is Phase.DRAINING}
         new = [m for m in machines if self._ends.get(m.name) != math.inf and not m.hung and not m.run.reset]
         if not new:
             return
@@ -110,12 +110,12 @@ class MaintenanceWindow:
         self._close(made)
 
     def _close(self, made: Sequence[str]) -> None:
-        """Sync the hosts and delete the maintenances `made`. VMs that were drained keep one for GRACE_S."""
+        """Sync the hosts and delete the maintenances `made`. VMs that were taken down keep one for GRACE_S."""
         try:
             zabbix = open_zabbix(self._platform, self._clients)
             sync_hosts(self._platform, self._clients, zabbix)
             self._responsive = True
-            names, until = sorted(self._drained & {*self._list_names()}), self._clients.clock.now() + GRACE_S
+            names, until = sorted(self._taken_down & {*self._list_names()}), self._clients.clock.now() + GRACE_S
             kept = zabbix.start_maintenance(self._platform.name, names, until, made[-1]) if names else ""
             zabbix.end_maintenances({*made} - {kept})
         except ThemsError as error:  # the windows expire on their own
