@@ -1,7 +1,8 @@
-"""The wheel opens a shop without the checkout, on the Python versions of Debian 12 and 13."""
+"""The wheel opens a shop without the checkout, on a clean Debian 12 and 13."""
 
 import shlex
 import subprocess
+import tempfile
 import zipfile
 from pathlib import Path
 
@@ -10,9 +11,11 @@ import requests
 
 from tests.lab.terminal import empty_cluster
 from tests.support.sandbox import CHECKOUT
+from thems_jobs.lab.template import SUITES, bootstrap
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(2700)]
-SOURCES = ("src", "resources", "jobs", "vars", "docs", "tests", ".venv")
+PACKAGES = ("git", "python3-venv", "openssh-client")  # those of install.md that `up` needs without object storage
+SHARED = ("/dev", "/proc", "/etc/hosts", "/etc/resolv.conf", "/etc/ssl/certs")  # with this computer, for pip's index
 
 
 @pytest.fixture(scope="module")
@@ -22,30 +25,32 @@ def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
-def find_python(version: str) -> Path:
-    """Return Debian's Python of this version, or the one that `make test-python313` has installed."""
-    known = (Path(f"/usr/bin/python{version}"), CHECKOUT / f".cache/python313/conda/bin/python{version}")
-    return next(filter(Path.exists, known), None) or pytest.skip(f"this computer has no Python {version}")
-
-
-def install(dist: Path, python: Path, folder: Path) -> Path:
-    """Install the wheel as install.md says. Return a program that runs it with the checkout hidden."""
-    pip, (wheel,) = [folder / "bin" / "pip", "install", "--quiet"], dist.glob("thems_jobs-*.whl")
-    subprocess.run([python, "-m", "venv", folder], check=True)
+def install(dist: Path, suite: str, folder: Path) -> Path:
+    """Install the wheel on a new Debian, as install.md says. Return a program that runs it there."""
+    bootstrap(root := folder / "debian", suite, print, PACKAGES, "")
+    shared = [*SHARED, tempfile.gettempdir()]
+    mounts = [f"mount --rbind {shlex.quote(path)} {shlex.quote(f'{root}{path}')}" for path in shared]
+    script = " && ".join([*mounts, f'exec unshare --root={shlex.quote(str(root))} --wd="$PWD" "$@"'])
+    (root / shared[-1][1:]).mkdir(parents=True, exist_ok=True)
+    (root / "etc" / "hosts").touch()
+    inside, (wheel,) = ["unshare", "--mount", "sh", "-c", script, "sh"], dist.glob("thems_jobs-*.whl")
     # Without --no-deps, Debian 12's pip 23.0 takes Locust's python-socketio[client] for an unpinned requirement.
-    subprocess.run([*pip, "--no-deps", "--require-hashes", "-r", dist / "requirements.txt"], check=True)
-    subprocess.run([*pip, "--no-deps", wheel], check=True)
-    hidden = [f"mount -t tmpfs none {shlex.quote(str(CHECKOUT / name))}" for name in SOURCES]
-    script = " && ".join([*hidden, f'exec {folder}/bin/thems-jobs "$@"'])
-    program = folder / "without-checkout"
-    program.write_text(f'#!/bin/sh\nexec unshare --mount sh -c {shlex.quote(script)} sh "$@"\n')
+    pip = ["/opt/thems-jobs/bin/pip", "install", "--quiet", "--no-cache-dir", "--no-deps"]
+    for command in (
+        ["/usr/bin/python3", "-m", "venv", "/opt/thems-jobs"],
+        [*pip, "--require-hashes", "-r", dist / "requirements.txt"],
+        [*pip, wheel],
+    ):
+        subprocess.run([*inside, *command], cwd=dist, check=True)
+    program = folder / "on-debian"
+    program.write_text(f'#!/bin/sh\nexec {shlex.join(inside)} /opt/thems-jobs/bin/thems-jobs "$@"\n')
     program.chmod(0o755)
     return program
 
 
-@pytest.mark.parametrize("version", ["3.11", "3.13"])
-def test_the_wheel_runs_init_and_up(dist: Path, tmp_path: Path, version: str) -> None:
-    program = install(dist, find_python(version), tmp_path / "installed")
+@pytest.mark.parametrize("suite", SUITES.values())
+def test_the_wheel_runs_init_and_up(dist: Path, tmp_path: Path, suite: str) -> None:
+    program = install(dist, suite, tmp_path)
     with empty_cluster(tmp_path, "shared") as terminal:
         terminal.init(str(program))
         assert "The shop is open" in terminal.run(f"{program} up --yes")
