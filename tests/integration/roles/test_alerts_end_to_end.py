@@ -261,15 +261,15 @@ def test_a_restart_of_mariadb_rings_for_the_database_but_not_for_the_monitor(sit
     with ExitStack() as stack:
         for name in hosts:
             (folder := site.server.folder / name).mkdir()
-            check = "thems.heal,echo mariadb.service exited"
+            check = "thems.heal,echo mariadb.service MariaDB exited"
             settings = {"Hostname": name, "ListenPort": free_port(), "UserParameter": check}
             stack.enter_context(run_agent(folder, site.port, settings))
         for name in hosts:
-            site.watch.reads(f"on {name}, mariadb.service exited", 180)
-        problems = site.server.ask("problem.get", search={"name": "mariadb.service exited"})
+            site.watch.reads(f"on {name}, MariaDB exited", 180)
+        problems = site.server.ask("problem.get", search={"name": "MariaDB exited"})
     assert {one["name"]: one["severity"] for one in problems} == {
-        f"{triggers.MAYBE_NOTICED}: on shop-db-7, mariadb.service exited": "4",
-        f"{triggers.UNNOTICED}: on shop-monitor-1, mariadb.service exited": "2",
+        f"{triggers.MAYBE_NOTICED}: on shop-db-7, MariaDB exited": "4",
+        f"{triggers.UNNOTICED}: on shop-monitor-1, MariaDB exited": "2",
     }
 
 
