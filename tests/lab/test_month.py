@@ -65,6 +65,9 @@ KEYS_OF_PAYU = {"mode": "live", "currency": POS.currency, "id": POS.id}
 KEYS_OF_PAYU |= {"second_key": POS.second_key, "client_secret": POS.client_secret}
 PAYU_SETTINGS = json.dumps({"enabled": "yes", "mode": "live", "points_of_sale": [KEYS_OF_PAYU]})
 BREAKS_THE_CART = "add_action('woocommerce_add_to_cart', fn() => a_function_of_the_next_version());"
+# The synthetic check notices only the second line: a new shop has no products either.
+BAD_MIGRATION = """array_map(fn($product) => $product->delete(true), wc_get_products(['limit' => -1]));
+global $wpdb; $wpdb->query("DROP TABLE {$wpdb->prefix}woocommerce_sessions");"""
 OLD_KEY = "HTTP 403|woocommerce_rest_cart_empty"  # a cart of the old salts is refused once
 
 
@@ -251,7 +254,7 @@ def restore_a_moment(month: Month) -> None:
     with month.open(fails=".", rings="."):
         moment = pass_a_second()
         month.await_trade()
-        run_php(month.shop, "array_map(fn($product) => $product->delete(true), wc_get_products(['limit' => -1]));")
+        run_php(month.shop, BAD_MIGRATION)
         month.await_ring("Customers (probably )?cannot", time.time())
         month.run("maintenance", "on")
         run = month.run("restore", "--to", format_moment(moment), "--yes", codes=(0, 5))
