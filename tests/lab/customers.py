@@ -106,7 +106,7 @@ class Customers:
             while not done.is_set():
                 try:
                     act()
-                except (AssertionError, requests.RequestException) as error:
+                except (AssertionError, IndexError, requests.RequestException) as error:  # IndexError: no product
                     self.failures.append(f"{time.strftime('%T')} {error}")
                 done.wait(pause_s)
 
