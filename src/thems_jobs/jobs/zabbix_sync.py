@@ -13,6 +13,7 @@ from thems_jobs.core.monitoring import triggers
 from thems_jobs.core.monitoring.findings import ExtraStatus, Warnings, list_findings
 from thems_jobs.core.monitoring.hosts import Changes
 from thems_jobs.core.monitoring.order_gap import WEEK_S, WEEKS, order_gap_warning
+from thems_jobs.core.monitoring.planned_work import list_awaiting_secrets
 from thems_jobs.core.monitoring.problems import PROBLEMS, Finding, Problem, Unchecked, is_test_running, plan_values
 from thems_jobs.core.record import Record
 from thems_jobs.core.schema.platform import Platform
@@ -56,7 +57,7 @@ def run(
     zabbix = open_zabbix(platform, clients)
     if sync_templates(zabbix, platform.zabbix.runbook_url if platform.zabbix else ""):
         clients.clock.wait([], CONFIG_CACHE_S)
-    changes = sync_hosts(platform, clients, zabbix)
+    changes = sync_hosts(platform, clients, zabbix, list_awaiting_secrets(facts))
 
     def check(seen: Facts) -> list[Finding]:
         seen = observe_archive(platform, clients, seen)

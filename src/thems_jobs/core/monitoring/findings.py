@@ -15,6 +15,7 @@ from thems_jobs.core.machines.failover import FailoverFacts
 from thems_jobs.core.machines.lifecycle import is_quarantined
 from thems_jobs.core.monitoring.planned_work import (
     evaluate_galera_health,
+    is_store_key_in_work,
     is_tier_in_work,
     list_in_work,
     list_unfinished,
@@ -293,7 +294,9 @@ def _check_backup(platform: Platform, facts: Facts) -> Iterator[Finding]:
     settings, newest = get_cluster_config(platform), facts.get(DatabaseFacts).backup
     if settings is None or settings.backup is None:
         return
-    if isinstance(newest, Unknown):
+    if isinstance(newest, Unknown) and is_store_key_in_work(platform, facts):
+        yield Unchecked("backup")
+    elif isinstance(newest, Unknown):
         yield Unchecked("backup", "age")
         fact = f"the backups in {settings.backup} cannot be read ({newest.reason})"
         yield Problem("backup", "storage", fact, "Check that storage from the control node")

@@ -2,7 +2,7 @@
 
 import hashlib
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from itertools import chain
 
@@ -98,11 +98,14 @@ def list_desired_hosts(platform: Platform, vms: Iterable[Vm], key: str) -> list[
     return found
 
 
-def compare(platform: Platform, vms: Sequence[Vm], hosts: Iterable[Host], key: str) -> Changes:
+def compare(
+    platform: Platform, vms: Sequence[Vm], hosts: Iterable[Host], key: str, unchanged: Collection[str] = ()
+) -> Changes:
     """Return the changes that bring the Zabbix hosts in line with the cluster's VMs.
 
     A host is removed only when its VM no longer exists, or is stopped and out of service. `hosts` must contain this
-    platform's hosts and all other hosts that have the name of one of its VMs.
+    platform's hosts and all other hosts that have the name of one of its VMs. The VMs named in `unchanged` may still
+    have the PSK of an earlier `key`, so their hosts stay as they are.
     """
     hosts = list(hosts)
     should = {host.name: host for host in list_desired_hosts(platform, vms, key)}
@@ -117,7 +120,8 @@ def compare(platform: Platform, vms: Sequence[Vm], hosts: Iterable[Host], key: s
         {
             own[name].id: host
             for name, host in should.items()
-            if name in own and (own[name].digest, own[name].address) != (host.digest, host.address)
+            if name in own and not (name in unchanged and own[name].vmid == host.vmid)
+            if (own[name].digest, own[name].address) != (host.digest, host.address)
         },
         tuple(host for name, host in own.items() if name not in should and not {name, host.vmid} & there),
         tuple(sorted(foreign & should.keys())),

@@ -5,12 +5,14 @@ A run takes a VM out of the phase `serving` before it disturbs it. So a fault of
 
 from dataclasses import replace
 
+from thems_jobs.core.config_digest import has_old_secrets
 from thems_jobs.core.facts import Facts, Machine, Phase
 from thems_jobs.core.plan import Condition
 from thems_jobs.core.roles.database import galera
 from thems_jobs.core.roles.database.cluster_gates import ALLOWED_DURING_BACKUP
 from thems_jobs.core.roles.database.facts import Cluster
 from thems_jobs.core.schema.database import DatabaseCluster
+from thems_jobs.core.schema.platform import Platform
 
 
 def list_unfinished(facts: Facts) -> list[Machine]:
@@ -26,6 +28,18 @@ def list_in_work(facts: Facts) -> list[Machine]:
 def is_tier_in_work(facts: Facts, tier: str) -> bool:
     """Return whether a run adds, removes or upgrades a VM of the tier."""
     return any(machine.tier == tier for machine in list_in_work(facts))
+
+
+def list_awaiting_secrets(facts: Facts) -> set[str]:
+    """Return the names of the serving VMs that a rotation has not reached yet."""
+    serving = (m for m in facts.machines.values() if m.phase is Phase.SERVING and m.tier in facts.configurations)
+    return {machine.name for machine in serving if has_old_secrets(facts, machine)}
+
+
+def is_store_key_in_work(platform: Platform, facts: Facts) -> bool:
+    """Return whether a run may be rotating the S3 key. The storage VMs get it last, and refuse the jobs until then."""
+    roles = {platform.tiers[facts.machines[name].tier].role for name in list_awaiting_secrets(facts)}
+    return facts.active_lease is not None and "store" in roles
 
 
 def evaluate_galera_health(

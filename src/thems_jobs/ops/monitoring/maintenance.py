@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from thems_jobs.core.facts import Facts, Machine, Phase
 from thems_jobs.core.job import Job, RefreshScope, StepResult
+from thems_jobs.core.monitoring.planned_work import list_awaiting_secrets
 from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import ThemsError
@@ -33,6 +34,7 @@ class MaintenanceWindow:
         self._platform, self._clients = platform, clients
         self._ends = dict[str, float]()  # by VM name: when it leaves the window (Unix time)
         self._taken_down = set[str]()  # drained or stopped; only these stay in the window after the run
+        self._awaiting = set[str]()  # VMs with old secrets; their hosts get the new PSK once they are in the window
         self._wake, self._confirmed, self._ended = threading.Event(), threading.Event(), threading.Event()
         self._responsive = True
         self._thread: threading.Thread | None = None
@@ -46,7 +48,9 @@ class MaintenanceWindow:
             if previous:  # a resumed run may begin with a wait
                 waiting = [previous.machines[s.target] for s in scope.waits if s.target in previous.machines]
                 self._announce([machine for machine in waiting if machine.phase is Phase.DRAINING])
-            return job.observe(previous, scope)
+            facts = job.observe(previous, scope)
+            self._awaiting = list_awaiting_secrets(facts)
+            return facts
 
         def perform(steps: Sequence[Step], facts: Facts) -> Mapping[str, StepResult]:
             self._announce([facts.machines[s.target] for s in steps if s.target in facts.machines])
@@ -99,7 +103,7 @@ class MaintenanceWindow:
                 self._responsive = True
                 if not self._wake.is_set():
                     self._confirmed.set()
-                if sync_hosts(self._platform, self._clients, zabbix).create:
+                if sync_hosts(self._platform, self._clients, zabbix, self._awaiting - {*names}).create:
                     self._wake.set()  # extend the window to the new hosts
             except ThemsError as error:
                 log.info("No Zabbix maintenance window, so this run may trigger alerts: %s", error)
@@ -113,7 +117,7 @@ class MaintenanceWindow:
         """Sync the hosts and delete the maintenances `made`. VMs that were taken down keep one for GRACE_S."""
         try:
             zabbix = open_zabbix(self._platform, self._clients)
-            sync_hosts(self._platform, self._clients, zabbix)
+            sync_hosts(self._platform, self._clients, zabbix, self._awaiting)
             self._responsive = True
             names, until = sorted(self._taken_down & {*self._list_names()}), self._clients.clock.now() + GRACE_S
             kept = zabbix.start_maintenance(self._platform.name, names, until, made[-1]) if names else ""

@@ -1,7 +1,7 @@
 """Access to Zabbix during runs. A run continues if Zabbix is down; the next sync catches up."""
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import replace
 from functools import partial
 from http.client import HTTPConnection, HTTPSConnection
@@ -85,13 +85,15 @@ def _connect_via_ssh(ssh: Ssh, address: str) -> HTTPConnection:
     return connection
 
 
-def sync_hosts(platform: Platform, clients: Clients, zabbix: Zabbix) -> Changes:
-    """Sync the Zabbix hosts with the existing VMs and return the changes. Raise ThemsError on failure."""
+def sync_hosts(platform: Platform, clients: Clients, zabbix: Zabbix, unchanged: Collection[str]) -> Changes:
+    """Sync the Zabbix hosts with the existing VMs and return the changes. Raise ThemsError on failure.
+
+    `unchanged` names the VMs that have old secrets: with a new PSK, Zabbix would reject their agents.
+    """
     sync_templates(zabbix, platform.zabbix.runbook_url if platform.zabbix else "")
     vms = _vms(platform, clients)
-    changes = compare(
-        platform, vms, zabbix.list_hosts(platform.name, [vm.name for vm in vms if vm.name]), read_master_key(platform)
-    )
+    hosts = zabbix.list_hosts(platform.name, [vm.name for vm in vms if vm.name])
+    changes = compare(platform, vms, hosts, read_master_key(platform), unchanged)
     if changes:
         zabbix.apply_changes(platform.name, changes)
     zabbix.delete_expired_maintenances(platform.name, clients.clock.now())

@@ -74,6 +74,16 @@ def test_a_changed_address_or_key_updates_the_host_without_duplicating_it(platfo
     assert {host.name for host in compare(platform, [WEB], hosts, "another").change.values()} == {"shop-web-1"}
 
 
+def test_a_host_keeps_its_psk_until_a_rotation_reaches_its_vm(platform: Platform) -> None:
+    hosts = after(platform, [WEB, OTHER], [])
+
+    def list_changed(*vms: Vm) -> set[str]:
+        return {host.name for host in compare(platform, vms, hosts, "another", {WEB.name}).change.values()}
+
+    assert list_changed(WEB, OTHER) == {OTHER.name}
+    assert list_changed(replace(WEB, vmid=1109), OTHER) == {WEB.name, OTHER.name}, "another VM has its name"
+
+
 def test_unmanaged_hosts_are_left_alone(platform: Platform) -> None:
     by_hand, elsewhere = Host("1", "shop-web-1", address="10.0.0.1"), Host("2", "printer")
     changes = compare(platform, [WEB], [by_hand, elsewhere], KEY)

@@ -13,11 +13,13 @@ from tests.unit.core.monitoring.test_problems import having, is_resolved, wrong
 from tests.unit.core.roles import test_minio, test_store
 from thems_jobs.core.facts import Facts, Phase, Unknown
 from thems_jobs.core.monitoring.findings import ExtraStatus
+from thems_jobs.core.monitoring.planned_work import list_awaiting_secrets
 from thems_jobs.core.plan import Action, Plan, find_ready_steps
 from thems_jobs.core.planners.fleet import plan_tiers
 from thems_jobs.core.planners.predict import predict_step
 from thems_jobs.core.planners.rolling_upgrade import plan_rolling_upgrade
 from thems_jobs.core.record import Claim, Lease, Record
+from thems_jobs.core.roles.database.facts import DatabaseFacts
 from thems_jobs.core.roles.database.galera import DONOR
 from thems_jobs.core.roles.store import get_store_nodes
 from thems_jobs.core.schema.platform import Platform
@@ -115,3 +117,18 @@ def test_the_log_server_may_be_down_only_for_its_own_upgrade(phase: Phase, probl
     platform = with_logs(SHOP)
     facts = having(SOUND, serving(platform, "monitor", 1, phase=phase))
     assert [*wrong(facts, ExtraStatus(logs={"log server": "refused"}), platform)] == problems
+
+
+@pytest.mark.parametrize(
+    ("secrets", "record", "rings"), [("old", LEASED, False), ("old", Record(), True), ("new", LEASED, True)]
+)
+def test_unreadable_backups_ring_unless_a_run_rotates_the_key(secrets: str, record: Record, rings: bool) -> None:
+    store, machines = test_store.PLATFORM, test_store.with_store().machines
+    platform = replace(databases.PLATFORM, tiers={**SHOP.tiers, "store": store.tiers["store"]})
+    node, had = machines["shop-store-1"], f"roles+{secrets}"
+    assert node.stamp
+    facts = having(SOUND, replace(node, converged=had, stamp=replace(node.stamp, converged=had)))
+    facts = replace(facts, record=record, configurations={**facts.configurations, "store": "roles+new"})
+    facts = facts.updated(replace(facts.get(DatabaseFacts), backup=Unknown("Access denied")))
+    assert list_awaiting_secrets(facts) == ({node.name} if secrets == "old" else set())
+    assert ("backup: storage" in wrong(facts, platform=platform)) == rings
