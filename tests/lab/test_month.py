@@ -251,7 +251,7 @@ def contain_an_incident(month: Month) -> None:
 
 
 def restore_a_moment(month: Month) -> None:
-    with month.open(fails=".", rings="."):
+    with month.open(fails=".", rings="Customers (cannot|wait)"):
         moment = pass_a_second()
         month.await_trade()
         run_php(month.shop, BAD_MIGRATION)

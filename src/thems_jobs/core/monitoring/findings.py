@@ -15,6 +15,7 @@ from thems_jobs.core.machines.failover import FailoverFacts
 from thems_jobs.core.machines.lifecycle import is_quarantined
 from thems_jobs.core.monitoring.planned_work import (
     evaluate_galera_health,
+    is_restore_running,
     is_store_key_in_work,
     is_tier_in_work,
     list_in_work,
@@ -196,8 +197,9 @@ def _check_machines(platform: Platform, facts: Facts) -> Iterator[Finding]:
         works = there > target // 2 if role == "database" else there > 0
         effect, action = UNNOTICED if works else OUTAGES.get(role, UNNOTICED), f"Run thems-jobs provision {name}"
         action = "Run thems-jobs galera-recover" if role == "database" and not there else action
+        is_restored = role == "database" and is_restore_running(facts)
         for machine in (machine for machine in facts.list_machines(name) if machine.phase is Phase.SERVING):
-            if machine.reachable and not machine.health:
+            if machine.reachable and (is_restored or not machine.health):
                 yield Unchecked("machines", machine.name)
             elif reason := describe_problem(machine):
                 state = f"fails its health check ({reason})" if machine.reachable else f"is {reason}"
@@ -212,7 +214,7 @@ def _check_machines(platform: Platform, facts: Facts) -> Iterator[Finding]:
                 fact += f": a run left {left} unfinished"
                 action = f"Repeat that run, or run thems-jobs provision {name}"
             problem = Problem("machines", f"tier {name}", fact, action, effect)
-            yield Unchecked("machines", problem.subject) if is_tier_in_work(facts, name) else problem
+            yield Unchecked("machines", problem.subject) if is_restored or is_tier_in_work(facts, name) else problem
     for name, edge in facts.get(EdgeFacts).machines.items():
         state, is_healthy = describe_edge_state(edge)
         if not is_healthy:
@@ -225,7 +227,7 @@ def _check_database(platform: Platform, facts: Facts, down: set[str]) -> Iterato
     settings, cluster = get_cluster_config(platform), facts.get(DatabaseFacts).cluster
     if settings is None:
         return
-    if cluster is None or not cluster.members:  # `_check_machines` reports missing members
+    if cluster is None or not cluster.members or is_restore_running(facts):  # `_check_machines` reports lost VMs
         yield Unchecked("database")
         return
     effect, told = UNNOTICED if _has_writer(cluster) else CANNOT_BUY, {*down}

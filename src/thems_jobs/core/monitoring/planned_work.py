@@ -30,6 +30,11 @@ def is_tier_in_work(facts: Facts, tier: str) -> bool:
     return any(machine.tier == tier for machine in list_in_work(facts))
 
 
+def is_restore_running(facts: Facts) -> bool:
+    """Return whether `restore` holds the lease. It alone stops database nodes without changing their phase."""
+    return facts.active_lease is not None and facts.active_lease.work == "restore"
+
+
 def list_awaiting_secrets(facts: Facts) -> set[str]:
     """Return the names of the serving VMs that a rotation has not reached yet."""
     serving = (m for m in facts.machines.values() if m.phase is Phase.SERVING and m.tier in facts.configurations)

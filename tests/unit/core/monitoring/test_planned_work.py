@@ -132,3 +132,15 @@ def test_unreadable_backups_ring_unless_a_run_rotates_the_key(secrets: str, reco
     facts = facts.updated(replace(facts.get(DatabaseFacts), backup=Unknown("Access denied")))
     assert list_awaiting_secrets(facts) == ({node.name} if secrets == "old" else set())
     assert ("backup: storage" in wrong(facts, platform=platform)) == rings
+
+
+@pytest.mark.parametrize(
+    ("work", "ends_in_s", "rings"), [("restore", 60, False), ("restore", -1, True), ("", 60, True)]
+)
+def test_a_node_that_is_down_rings_unless_a_restore_is_running(work: str, ends_in_s: int, rings: bool) -> None:
+    facts = having(SOUND, serving(SHOP, "db", 3, health="the proxies report it down"))
+    facts = seeing(facts, cluster=with_member(cluster_in(facts), "shop-db-2", state=DONOR))
+    facts = replace(facts, record=Record(Lease("token", "anna", AT + ends_in_s, work=work)))
+    assert [*wrong(facts, platform=SHOP)] == ["machines: shop-db-3", "database: shop-db-2 sync"] * rings
+    off = having(facts, serving(SHOP, "db", 1, running=False))
+    assert "machines: shop-db-1" in wrong(off, platform=SHOP), "a restore stops no VM"
