@@ -13,6 +13,7 @@ import socketserver
 import subprocess
 import sys
 import threading
+import time
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +25,7 @@ from tests.support.mysql_wire import open_wires
 from thems_jobs import resources
 from thems_jobs.core.facts import Phase, Stamp
 from thems_jobs.core.machines.identity import build_tags, write_stamp
+from thems_jobs.core.record import Lease, Record, write
 from thems_jobs.lab.api import Latencies, NodeSpec, Settings, create_api_server
 from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.hypervisor import FakeHypervisor
@@ -108,6 +110,12 @@ def make_machine(client: RootClient, name: str, tier: str, vmid: int, node: str)
     client.await_task(client.call("POST", f"/nodes/{node}/qemu/{vmid}/status/start"))
 
 
+def write_lease(client: RootClient, work: str | None) -> None:
+    """Give the lock to another run of this job, or to none."""
+    lease = Lease("token", "anna", time.time() + 600, work=work) if work else None
+    client.call("PUT", "/nodes/pve1/qemu/9000/config", description=write(Record(lease), "shop"))
+
+
 def greet(address: str) -> None:
     """Serve an SSH banner on port 22 of an address."""
 
@@ -165,8 +173,10 @@ def main() -> None:
         for number, admin in enumerate(world.admins if proxy == "proxysql" else [], 11):
             wires.serve(admin.answer, {"thems": "correct horse"}, at=f"10.77.4.{number}:6032")
         print("ready", flush=True)
-        for line in sys.stdin:
-            world.change(json.loads(line))
+        for order in map(json.loads, sys.stdin):
+            if "lease" in order:
+                write_lease(client, order["lease"])
+            world.change(order)
             print("done", flush=True)
 
 

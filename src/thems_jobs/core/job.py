@@ -56,6 +56,7 @@ class Job:
     `perform` takes a batch of steps and returns each result by step key; it raises only for bugs.
     `cancel` makes long-running steps end soon.
     `check_shop` returns what customers cannot do ("cannot buy: REASON"), "" if they can buy, None if no shop is open.
+    A job that `is_read_only` never waits for the lock: its closed gates are its result.
     """
 
     name: str
@@ -66,3 +67,4 @@ class Job:
     change_record: Callable[[Callable[[Record], Record]], Record]
     cancel: Callable[[], None]
     check_shop: Callable[[Facts], str | None] = lambda _facts: None
+    is_read_only: bool = False

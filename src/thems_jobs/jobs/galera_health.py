@@ -145,4 +145,4 @@ def _observe(
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
     """Build the job for the runner."""
     observing, planning = partial(_observe, parameters), partial(plan, platform, parameters)
-    return build_job("galera-health", platform, clients, observing, planning, lambda *_: {})
+    return replace(build_job("galera-health", platform, clients, observing, planning, lambda *_: {}), is_read_only=True)

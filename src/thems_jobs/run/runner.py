@@ -98,7 +98,7 @@ def _refusal_before(state: Run, facts: Facts) -> RunResult | None:
             (),
             False,
         )
-    if other := state.lease.find_run_ahead(facts.known_record):
+    if not state.job.is_read_only and (other := state.lease.find_run_ahead(facts.known_record)):
         if queue.should_yield(state, plan):
             return queue.build_missed_result(state, other)
         state.plan = replace(plan, notes=(*plan.notes, format_queue_note(other, state.job.platform.time_zone)))

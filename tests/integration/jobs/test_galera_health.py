@@ -99,6 +99,15 @@ def test_a_split_brain_that_looks_healthy_from_each_side_is_refused(world: Runni
         world.change(member="shop-db-3", status={"wsrep_cluster_conf_id": "7", "wsrep_cluster_size": "3"})
 
 
+def test_a_failed_check_during_another_run_does_not_wait_for_the_lock(world: Running) -> None:
+    world.change(lease="provision")
+    try:
+        done = world.health("--for", "restart", "shop-db-1")
+    finally:
+        world.change(lease=None)
+    assert (done.returncode, "1 gate is closed" in done.stdout, "anna" in done.stdout) == (4, True, False), done.stdout
+
+
 def test_an_unreachable_proxy_closes_the_gate(world: Running) -> None:
     world.change(proxy="shop-proxy-2", code=1)
     try:
