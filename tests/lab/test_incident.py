@@ -93,9 +93,10 @@ def test_an_incident_locks_the_attacker_out_while_customers_buy(shop: DatabaseSh
         run.until_step("end-sessions", within_s=600)
         assert "already running" in shop.run("incident", "--yes", exit_code=4).said
         run_php(shop, CREATE_PASSWORD.format(name := f"Back again {number}"))
-        assert run.wait(1800).code == 0, run
-    shop.expect_no_ringing_alert(began, but=f"{ALERT}|shop-overloaded")  # 15 VMs on two cores are slow indeed
-    print(run)
+        print(run.wait(1800))
+    slow = [one for one in run.report["warnings"] if one.startswith("Customers wait: one page")]  # 15 VMs on two cores
+    assert (run.code, run.report["warnings"]) == (5 if slow else 0, slow)
+    shop.expect_no_ringing_alert(began, but=f"{ALERT}|shop-overloaded")
     assert intruder.visit("GET", "/wp-admin/").status_code == 302
     assert run_php(shop, COUNT_PASSWORDS) == "0"
     assert not [vm for vm in shop.tier("web") if "left-behind" in shop.ssh(vm, "ls /var/tmp")]
