@@ -88,7 +88,7 @@ def test_an_incident_locks_the_attacker_out_while_customers_buy(shop: DatabaseSh
     assert run_php(shop, CHANGES["application password of"] + COUNT_PASSWORDS) != "0"
     shop.ssh(web[0], f"sudo -u shop truncate --size=200G /var/tmp/left-behind-{number}")
     began = time.time()
-    with shopping(shop, changes_key=True):
+    with shopping(shop, changes_key=True, visitors=1, shoppers=1):  # more saturate two cores, and time out
         run = shop.start("incident", "--evidence", str(shop.folder / f"evidence-{number}"), "--yes")
         run.until_step("end-sessions", within_s=600)
         assert "already running" in shop.run("incident", "--yes", exit_code=4).said

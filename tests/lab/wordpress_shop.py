@@ -144,30 +144,30 @@ def releases(shop: DatabaseShop) -> set[str]:
 
 
 @contextmanager
-def shopping(shop: DatabaseShop, changes_key: bool = False) -> Iterator[None]:
+def shopping(shop: DatabaseShop, changes_key: bool = False, visitors: int = 3, shoppers: int = 2) -> Iterator[None]:
     """Generate traffic and orders during the block. No request may fail and no order may be lost.
 
     With `changes_key`, the Store API may refuse a few nonces of the old shop key.
     """
     stop = shop.folder / "stop"
     stop.unlink(missing_ok=True)
-    crowd = lab_command(
-        "traffic", "--dir", shop.layout.directory, "--count", "3", "--slow-count", "0", "--shoppers", "2",
-        "--pause", "2", "--stop-file", stop,
+    command = lab_command(
+        "traffic", "--dir", shop.layout.directory, "--count", str(visitors), "--slow-count", "0",
+        "--shoppers", str(shoppers), "--pause", "2", "--stop-file", stop,
     )  # fmt: skip
-    with subprocess.Popen(crowd, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as visitors:
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as crowd:
         try:
             yield
         finally:
             stop.touch()
-            said, _ = visitors.communicate(timeout=90)
+            said, _ = crowd.communicate(timeout=90)
             print(said)
         failures = re.findall(r"^(\d+) times: (.*)", said, re.MULTILINE)
         if changes_key and failures:
             assert all(re.fullmatch(OLD_NONCE, what) and int(count) <= 4 for count, what in failures), said
             assert re.search(r" 0 failed\.$.*^(\d+) orders acknowledged, \1 of", said, re.MULTILINE | re.DOTALL), said
         else:
-            assert visitors.returncode == 0, said
+            assert crowd.returncode == 0, said
         assert "orders acknowledged" in said
 
 
