@@ -1,11 +1,12 @@
-"""Rules for the log server: a single VM that no other tier waits for."""
+"""Rules for the log server: a single VM that other tiers wait for only during a rotation."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from thems_jobs.core.config_digest import has_old_secrets
 from thems_jobs.core.facts import Facts, Machine
-from thems_jobs.core.plan import Action, Change, Plan, Step
+from thems_jobs.core.plan import Action, Change, Dependency, Plan, PlanFragment, Step
 from thems_jobs.core.rules import FULL_WEIGHT, MachineUsage, Opening, RoleRules, Source, TierUsage, open_vrrp
 from thems_jobs.core.schema.platform import ConfigError, Platform, Tier, is_address
 from thems_jobs.core.schema.zabbix import FRONTEND_URL, RUNBOOK_URL
@@ -41,6 +42,18 @@ def list_watchdog_endpoints(platform: Platform) -> dict[str, str]:
     if platform.zabbix and platform.zabbix.telegram:
         pages[ALERTS] = "The Telegram notifier"
     return pages
+
+
+def plan_additions(
+    platform: Platform, facts: Facts, steps: Sequence[Step], _targets: Mapping[str, int]
+) -> PlanFragment:
+    """Make a rotation begin with the built-in Zabbix. Until then, the jobs cannot open a maintenance window."""
+    if not (platform.logs and platform.zabbix) or platform.zabbix.url:
+        return PlanFragment()
+    old = {m.name: m.tier for m in facts.machines.values() if m.reachable and has_old_secrets(facts, m)}
+    tiers = {step.key: old[step.target] for step in steps if step.action is Action.CONVERGE and step.target in old}
+    own = frozenset(key for key, tier in tiers.items() if tier == platform.logs.tier)
+    return PlanFragment(dependencies=(Dependency(frozenset(tiers) - own, own, "Zabbix gets new secrets first"),))
 
 
 def plan_log_backup(platform: Platform, facts: Facts, since: float) -> Plan:
@@ -134,5 +147,5 @@ def list_openings(platform: Platform, tier: Tier) -> list[Opening]:
 
 RULES = RoleRules(
     compute_usage=compute_usage, predict=predict, validate=validate, keeps_data=True, compute_max_standby_s=None,
-    list_openings=list_openings,
+    list_openings=list_openings, plan_additions=plan_additions,
 )  # fmt: skip
