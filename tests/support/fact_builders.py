@@ -1,5 +1,6 @@
 """Helpers that change facts by field name, whichever role's facts the field belongs to."""
 
+from collections.abc import Collection
 from dataclasses import fields, replace
 from typing import Any
 
@@ -28,6 +29,18 @@ def with_machine(facts: Facts, name: str, **changes: Any) -> Facts:
         assert machine.stamp
         changes["stamp"] = replace(machine.stamp, phase=changes.pop("phase"))
     return replace(facts, machines={**facts.machines, name: machine.updated(**changes)})
+
+
+def with_new_secrets(facts: Facts, tiers: Collection[str]) -> Facts:
+    """Return the facts after these tiers' secrets have changed. No VM has the new ones yet."""
+    for machine in facts.machines.values():
+        assert machine.stamp
+        stamp = replace(machine.stamp, converged="roles+old")
+        facts = with_machine(facts, machine.name, converged=stamp.converged, stamp=stamp)
+    wanted = {
+        machine.tier: "roles+new" if machine.tier in tiers else "roles+old" for machine in facts.machines.values()
+    }
+    return replace(facts, configurations=wanted)
 
 
 def cluster_in(facts: Facts) -> Cluster:

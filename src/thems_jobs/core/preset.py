@@ -119,6 +119,9 @@ def apply_preset(preset: Preset, given: Settings) -> Settings:
     for replaced in (key for chosen, keys in ALTERNATIVES.items() if get_key(given, chosen) for key in keys):
         section, _, name = replaced.rpartition(".")
         (get_key(defaults, section) or {}).pop(name, None)
+    user, users = get_key(given, "shop.uploads.user"), get_key(defaults, "store.cluster.users")
+    if users and isinstance(user, str):
+        users[user] = users.pop("shop")  # a new name revokes the old one's key
     merged = merge(defaults, given)
     if isinstance(merged["tiers"], dict):  # null removes a tier, as it does an optional section
         merged["tiers"] = {name: tier for name, tier in merged["tiers"].items() if tier is not None}

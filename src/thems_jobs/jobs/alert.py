@@ -62,7 +62,7 @@ def _fetch_problems(platform: Platform, clients: Clients) -> list[str]:
                     found += _parse_troubles(text) or [f"{service} is not responding"]
             return found
     except ThemsError as error:
-        return [f"{error.subject}: {error.detail}"]
+        return [f"{error.subject}: {error.detail}".rstrip(".")]
     return ["The monitoring VM is not running or was renamed, or its node does not respond"]
 
 

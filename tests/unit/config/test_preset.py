@@ -86,6 +86,14 @@ def test_an_alternative_replaces_the_default_that_it_excludes(tmp_path: Path) ->
     assert (platform.balancing.https.acme, platform.store.cluster, "store" in platform.tiers) == (None, None, False)
 
 
+def test_renaming_the_shops_s3_user_removes_the_old_one(tmp_path: Path) -> None:
+    own = {"cluster": {"users": {"reports": ["shop-files"]}}}
+    store = load(tmp_path, shop={"uploads": {"user": "shop2"}}, store=own).store
+    assert store
+    assert store.cluster
+    assert store.cluster.users == {"shop2": ("uploads", "shop-files"), "reports": ("shop-files",)}
+
+
 def test_parts_can_be_left_out(tmp_path: Path) -> None:
     platform = load(tmp_path, preset={"without": ["https", "store", "monitoring"]})
     assert [*platform.tiers] == ["balancer", "web", "db", "proxy"]

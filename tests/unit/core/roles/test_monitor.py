@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.support.fact_builders import with_machine
+from tests.support.fact_builders import with_machine, with_new_secrets
 from tests.support.sample_platforms import make_platform, serving, sound_facts, with_logs
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.plan import Action
@@ -19,13 +19,8 @@ MONITOR, OTHERS = "shop-monitor-1", {"shop-lb-1", "shop-lb-2", "shop-web-1", "sh
 
 def change_secrets(tiers: Collection[str] = tuple(PLATFORM.tiers)) -> Facts:
     """Return the facts after these tiers' secrets have changed."""
-    facts, machines = sound_facts(PLATFORM), {}
-    for machine in (*facts.machines.values(), serving(PLATFORM, "monitor", 1, "pve1")):
-        assert machine.stamp
-        stamp = replace(machine.stamp, converged="roles+old")
-        machines[machine.name] = replace(machine, converged=stamp.converged, stamp=stamp)
-    wanted = {tier: "roles+new" if tier in tiers else "roles+old" for tier in PLATFORM.tiers}
-    return replace(facts, machines=machines, configurations=wanted)
+    facts, monitor = sound_facts(PLATFORM), serving(PLATFORM, "monitor", 1, "pve1")
+    return with_new_secrets(replace(facts, machines={**facts.machines, MONITOR: monitor}), tiers)
 
 
 def list_waiting(platform: Platform, facts: Facts) -> set[str]:

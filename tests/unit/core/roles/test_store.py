@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.support.fact_builders import seeing, with_machine
+from tests.support.fact_builders import seeing, with_machine, with_new_secrets
 from tests.support.sample_database_tier import BARE, SETTINGS, facts_with_databases, follow, order
 from tests.support.sample_platforms import make_platform, serving, sound_facts
 from thems_jobs.core.facts import Facts, Phase, TemplateImage, Unknown
@@ -183,17 +183,7 @@ SHOP = ShopConfig("http://shop.example.com", "site", "key", Administrator("admin
 
 def with_another_key() -> tuple[Platform, Facts]:
     """Return a platform with uploads in the store, and facts in which the store's key has changed."""
-    return change_secrets(replace(PLATFORM, shop=SHOP), with_store())
-
-
-def change_secrets(platform: Platform, facts: Facts) -> tuple[Platform, Facts]:
-    machines = {}
-    for name, machine in facts.machines.items():
-        had = f"roles+{'same' if machine.tier == 'lb' else 'old'}"
-        assert machine.stamp
-        machines[name] = replace(machine, converged=had, stamp=replace(machine.stamp, converged=had))
-    wanted = {tier: f"roles+{'same' if tier == 'lb' else 'new'}" for tier in platform.tiers}
-    return platform, replace(facts, machines=machines, configurations=wanted)
+    return replace(PLATFORM, shop=SHOP), with_new_secrets(with_store(), ["web", "store"])
 
 
 def test_a_new_key_goes_to_the_web_servers_first_and_to_the_whole_store_at_once() -> None:
@@ -216,7 +206,7 @@ def test_a_new_key_goes_to_the_binlog_archivers_before_the_store() -> None:
     platform = replace(BARE, tiers={**BARE.tiers, "store": STORE}, store=PLATFORM.store, database=database)
     facts, store = facts_with_databases(platform), with_store()
     facts = seeing(facts, machines={**store.machines, **facts.machines}, store_nodes=get_store_nodes(store))
-    plan = plan_tiers(*change_secrets(platform, facts), {"db": 3, "store": 3})
+    plan = plan_tiers(platform, with_new_secrets(facts, {*platform.tiers} - {"lb"}), {"db": 3, "store": 3})
     members = {f"converge shop-db-{number}" for number in (1, 2, 3)}
     assert [members <= step.after for step in plan.steps if step.key.startswith("converge shop-store")] == [True] * 3
 
