@@ -389,6 +389,10 @@ def test_a_vm_with_another_host_key_is_rejected(roles: Roles, tmp_path: Path) ->
     with pytest.raises(Unreachable, match="host key has changed"):
         ssh.run(first.address, ["true"])
     ssh.trust_host_keys({first.address: roles.keys[first.name]})
+    gone = (tmp_path / "known_hosts").rename(tmp_path / "gone")
+    with pytest.raises(Unreachable, match="known_hosts file is gone"):
+        ssh.run(first.address, ["true"])
+    gone.rename(tmp_path / "known_hosts")
     assert ssh.run(first.address, ["cat"], stdin="a 'b' $c\n").output == "a 'b' $c\n"
     assert ssh.run(first.address, ["sh", "-c", "echo oops >&2; exit 3"]).code == 3
     assert (ssh.is_reachable(first.address), ssh.is_reachable("10.77.9.249")) == (True, False)

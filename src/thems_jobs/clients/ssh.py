@@ -198,6 +198,8 @@ class Ssh:
             self._drop(address)
             raise Unreachable(address, f"no response to {program!r} within {timeout_s:g} s.") from None
         if done.returncode == 255 and OTHER_HOST_KEY in done.stderr:
+            if not self._known_hosts.exists():  # a thread can outlive its run's directory
+                raise Unreachable(address, "its host key was not checked: the run's known_hosts file is gone.")
             self._mismatches.add(address)
             remedy = "Find out why, then run: thems-jobs accept-host-keys"
             raise Unreachable(address, "its SSH host key has changed.", remedy, "host-key-changed")

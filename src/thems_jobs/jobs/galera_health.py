@@ -6,7 +6,8 @@ from functools import partial
 from thems_jobs.core import humanize
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.job import Job, RefreshScope
-from thems_jobs.core.machines.identity import find_tier
+from thems_jobs.core.machines.gates import refuse_unreachable_vms
+from thems_jobs.core.machines.identity import find_tier, list_unreachable_vms
 from thems_jobs.core.monitoring.planned_work import evaluate_galera_health
 from thems_jobs.core.plan import Plan, Rejoin
 from thems_jobs.core.roles.database import galera, reads
@@ -87,6 +88,8 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
         finding = (
             f"Planned work is going on ({lease.work}): {cluster.expected} members serve, and nothing else is wrong."
         )
+    hidden = [vm for tier in (settings.tier, settings.proxy_tier) for vm in list_unreachable_vms(platform, facts, tier)]
+    refusals = (*refuse_unreachable_vms(hidden), *refusals) if refusals else ()  # the checks count them as missing
     return Plan(refusals=refusals, checks=checks, rejoin=rejoin, finding=finding, notes=tuple(filter(None, lines)))
 
 

@@ -16,7 +16,7 @@ from tests.support.sample_clusters import SETTINGS, make_cluster, make_member, w
 from tests.support.sample_platforms import AT, make_platform, sound_facts
 from thems_jobs import cli
 from thems_jobs.clock import SystemClock
-from thems_jobs.core.facts import Facts, Unknown
+from thems_jobs.core.facts import Facts, Unknown, UnmanagedVm
 from thems_jobs.core.job import Job
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Plan
@@ -268,3 +268,14 @@ def test_the_command_rejects_an_invalid_operation(tmp_path: Path, monkeypatch: p
     with pytest.raises(SystemExit) as ended:
         cli.main()
     assert ended.value.code == 2
+
+
+def test_a_hung_proxmox_node_is_named_before_the_wrong_cluster_size() -> None:
+    cluster = make_cluster()
+    gone, *others = cluster.members
+    hidden = UnmanagedVm(1400, gone, "shop", "its node pve2 does not respond", runs=True)
+    seen = replace(cluster, members={name: cluster.members[name] for name in others}, expected=2)
+    facts = seeing(sound_facts(make_platform()), cluster=seen, unreachable_vms=(hidden,))
+    first, *rest = plan(PLATFORM, Parameters(), facts).refusals
+    assert (first.reference, gone in first.subject, "Leave it alone" in first.remedy) == ("node-offline", True, True)
+    assert "galera-size" in {refusal.reference for refusal in rest}
