@@ -78,7 +78,7 @@ def convert(
     assert platform.shop  # noqa: S101 - validated
     for warning in job.convert(platform, source, output, WordPressOrg(), _Progress()):
         print(f"Warning: {warning}", file=sys.stderr)
-    print(f"Wrote {output / job.MANIFEST}. Review it, and commit {output} to git.")
+    print(f"Wrote {output / job.MANIFEST}. Review it, then commit and push {output}.")
     if source.old.config:
         print(f"Its secrets are in {job.get_secrets_folder(platform.shop, output)}. Back them up with the others.")
     print("Name it in the platform file as shop.manifest. Then run: thems-jobs import copy SOURCE")
@@ -164,7 +164,10 @@ def _build_release(platform: "Platform") -> "Release":
     from thems_jobs.core.record import ReleaseState
     from thems_jobs.jobs.wordpress_update import prepare
 
-    return prepare(platform, ReleaseState(), False, partial(typer.echo, err=True)).built
+    parameters = prepare(platform, ReleaseState(), False, partial(typer.echo, err=True))
+    for warning in parameters.warnings:
+        print(f"Warning: {warning}", file=sys.stderr)
+    return parameters.built
 
 
 def _execute(platform: "Platform", invocation: Invocation, parameters: "Parameters") -> None:

@@ -5,6 +5,7 @@ import re
 import shlex
 import shutil
 import subprocess
+from functools import partial
 from pathlib import Path
 from typing import Literal
 
@@ -27,6 +28,13 @@ def query_checkout(directory: Path, *arguments: str) -> str:
     except (OSError, subprocess.SubprocessError):
         return ""
     return done.stdout.strip()
+
+
+def is_unpushed(path: Path) -> bool:
+    """Return whether a file differs from its version on the upstream branch, as last fetched. False without one."""
+    ask = partial(query_checkout, path.parent)
+    upstream = ask("rev-parse", "--verify", "@{upstream}")
+    return bool(upstream) and ask("rev-parse", f"{upstream}:./{path.name}") != ask("hash-object", "--", path.name)
 
 
 def list_tracked_files(directory: Path) -> frozenset[Path]:

@@ -10,7 +10,7 @@ _SET = "option (add|set|update|delete|patch \\w+)"
 INSTEAD = {
     f"plugin ({_CHANGE})|{_SET} active_plugins": f"Edit `plugins` {DEPLOY}",
     f"theme ({_CHANGE})|{_SET} (template|stylesheet)": f"Edit `theme` {DEPLOY}",
-    "core (update|upgrade|download|install|multisite-\\w+|install-network)": f"Edit `wordpress` {DEPLOY}",
+    "core (update|upgrade|download|install|multisite-\\w+|install-network)": f"Edit `core` {DEPLOY}",
     "config (create|set|delete|edit)|core config": f"Edit `constants` {DEPLOY}",
     "config shuffle-salts": "Replace the file shop.key_file, then run: thems-jobs provision",
     "(language \\w+|core language) (install|uninstall|update)": f"Edit `languages` {DEPLOY}",

@@ -77,7 +77,7 @@ class Parameters:
     scheduled: bool = False  # deploy nothing during an event; defer long migrations
     accept_visual_changes: bool = False  # the operator has reviewed the screenshots
     skip_staging: bool = False  # deploy without the staging test
-    warnings: tuple[str, ...] = ()  # about vulnerabilities
+    warnings: tuple[str, ...] = ()  # about the manifest and vulnerabilities
     conflicts: tuple[str, ...] = ()  # warnings about known plugins; scheduled runs show them only when they deploy
     builder: ReleaseBuilder | None = None  # built this release; builds others for bisection
     unfixed: tuple[str, ...] = ()  # rolled-back changes that this release still contains
@@ -120,6 +120,7 @@ def prepare(platform: Platform, delivered: ReleaseState, force: bool, on_progres
     still_vulnerable = vulnerable_components(new.parts, vulnerabilities).values()
     warnings = (
         *stale,
+        *files.warn_unpushed(),
         *builder.warnings,
         *(f"Vulnerability without an available fix: {vulnerability}" for vulnerability in still_vulnerable),
     )

@@ -216,6 +216,25 @@ class Home:
         return made
 
 
+def test_a_manifest_that_jenkins_would_undo_is_a_warning(tmp_path: Path) -> None:
+    (folder := tmp_path / "platform").mkdir()
+    home = Home(folder, [])
+
+    def list_warned_after(*commands: str) -> list[bool]:
+        warned = []
+        for command in commands:
+            home.git(".", *command.split())
+            warned.append("site.yaml is not pushed" in str(home.prepare(ReleaseState()).warnings))
+        return warned
+
+    assert list_warned_after("init -b main", "commit --allow-empty -m first") == [False, False], "no upstream branch"
+    home.git("..", "init", "--bare", "origin")
+    home.git(".", "remote", "add", "origin", "../origin")
+    assert list_warned_after("push -u origin main", "add site.yaml", "commit -m new", "push") == [True] * 3 + [False]
+    (folder / "site.yaml").write_text((folder / "site.yaml").read_text().replace("Test", "Hats"))
+    assert list_warned_after("status", "commit -am title", "push") == [True, True, False]
+
+
 def test_a_version_that_broke_a_release_is_blocked_until_a_newer_one_exists(site: Site, org: WordPressServer) -> None:
     old = site.lock()
     org.offer("plugins/woocommerce", "10.11.0", plugin("woocommerce", "10.11.0"))

@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from thems_jobs.clients.git import Repository, query_checkout
+from thems_jobs.clients.git import Repository, is_unpushed, query_checkout
 from thems_jobs.config.site_file import get_lock_path, read_lock, read_manifest, write_lock
 from thems_jobs.core.schema.shop import ShopConfig
 from thems_jobs.core.shop.extras import KEYS, list_secret_files
@@ -33,6 +33,13 @@ class SiteFiles:
         """Fetch and read the manifest. Raise Unreachable or UsageError."""
         with self.lock_folder():
             return read_manifest(self.fetch_manifest())
+
+    def warn_unpushed(self) -> list[str]:
+        """Return a warning if the manifest is a local file that Jenkins does not have in this version."""
+        path = Path(self.shop.manifest)
+        if self.shop.repository or not is_unpushed(path):
+            return []
+        return [f"{path} is not pushed. Commit and push it, or Jenkins' hourly update deploys the previous manifest"]
 
     def read_cached_secrets(self) -> tuple[Lock, list[str]]:
         """Return the last fetched lock file, and the constants that may be secret. Unreadable files count as empty."""
