@@ -6,13 +6,13 @@ from pathlib import Path
 
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.shop import RECORD
-from tests.support.s3_server import install_minio, key_of, s3_server
+from tests.support.s3_server import USERS, install_minio, key_of, s3_server
 from thems_jobs.clients.s3 import Buckets
 from thems_jobs.core.schema.store import BucketConfig, Store
 from thems_jobs.lab.first_day import change_platform
 from thems_jobs.netns import use_network
 
-BUCKETS = ("uploads", "shop-files", "releases", "backups")
+BUCKETS = USERS["copier"]
 
 
 @contextmanager
@@ -27,7 +27,7 @@ def replicating(shop: DatabaseShop, folder: Path) -> Iterator[str]:
             store = Store(str(folder / "key"), {})
             Buckets(store, f"http://{endpoint}").ensure(dict.fromkeys(BUCKETS, BucketConfig(version_retention_days=9)))
         replica = {"endpoint": f"http://{endpoint}", "user": "copier", "key_file": str(folder / "copier-key")}
-        change_platform(shop.layout, {"store.replica": replica})
+        change_platform(shop.layout, {"store.replica": replica | {"bucket_prefix": "dr-"}})
         yield endpoint
 
 

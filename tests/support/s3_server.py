@@ -35,7 +35,7 @@ HEALTH_PATH = "/healthz" if WEED else MINIO_HEALTH_PATH
 KEY = secrets.token_hex(16)
 USERS = {
     "shop": ["uploads"], "releaser": ["releases"],
-    "copier": ["uploads", "shop-files", "releases", "backups"],
+    "copier": ["dr-uploads", "dr-shop-files", "dr-releases", "dr-backups"],
 }  # fmt: skip
 UPLOADERS = {"thems-binlog": ("backups", "shop-db-binlog/")}  # on MinIO, a test that needs them creates them
 

@@ -123,8 +123,9 @@ def apply_preset(preset: Preset, given: Settings) -> Settings:
     if users and isinstance(user, str):
         users[user] = users.pop("shop")  # a new name revokes the old one's key
     merged = merge(defaults, given)
-    if isinstance(merged["tiers"], dict):  # null removes a tier, as it does an optional section
-        merged["tiers"] = {name: tier for name, tier in merged["tiers"].items() if tier is not None}
+    for section, name in ((merged, "tiers"), (get_key(merged, "store"), "buckets")):
+        if isinstance(entries := get_key(section, name), dict):  # null removes one, as it does an optional section
+            section[name] = {key: entry for key, entry in entries.items() if entry is not None}
     return merged
 
 

@@ -216,9 +216,8 @@ def _replicate_bucket(this: Pass, bucket: str, prefixes: Sequence[str] | None, s
     earlier_failures, earlier_copies = _collect_background(this, bucket)  # before the listing, which then has them
     at_source, at_target = _list_sides(this, (source, target), bucket, prefixes, since)
     if at_target is None:
-        return BucketResult(
-            bucket, len(at_source or {}), 0, failures=(f"there is no bucket {bucket} at {target.endpoint}: create it.",)
-        )
+        missing = f"there is no bucket {target.name_bucket(bucket)} at {target.endpoint}: create it."
+        return BucketResult(bucket, len(at_source or {}), 0, failures=(missing,))
     if not options.from_replica:  # again: the listing may have objects of a site that has taken over meanwhile
         pair.expect_writer([bucket])
     at_source = {

@@ -22,6 +22,7 @@ from thems_jobs.core.facts import Unknown
 from thems_jobs.core.roles.database.facts import Backup
 from thems_jobs.core.roles.database.retention import RetentionPolicy
 from thems_jobs.core.schema.store import BucketConfig as Declared
+from thems_jobs.core.schema.store import Replica
 from thems_jobs.errors import StepFailed
 from thems_jobs.jobs.doctor.backup_key import check_backup_key
 
@@ -177,3 +178,7 @@ def test_doctor_checks_the_key_against_the_newest_backup(endpoint: str, tmp_path
     assert check() == [Result.FAILED]
     key.write_text(key.read_text() + old)
     assert check() == [Result.OK]
+    replica = Replica(store_in(tmp_path).key_file, bucket_prefix="acme-")
+    assert check_backup_key(platform, "key", replica, [f"http://{endpoint}"]) == []
+    BucketSetup(endpoint, tmp_path, "acme-checked").backups().save("shop-db-3", source(complete_backup()))
+    assert [one.result for one in check_backup_key(platform, "key", replica, [f"http://{endpoint}"])] == [Result.OK]

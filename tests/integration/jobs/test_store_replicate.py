@@ -521,3 +521,22 @@ def test_a_refused_site_exits_with_4_and_takes_over_by_the_named_option(places: 
     refused = subprocess.run(places.command("--incremental"), capture_output=True, text=True, check=False)
     assert (refused.returncode, "--take-over" in refused.stderr) == (4, True), refused.stderr
     assert "now the replica's writer" in " ".join(places.run("--take-over").split())
+
+
+def test_the_replicas_buckets_can_have_a_prefix(places: Places) -> None:
+    document = yaml.safe_load(places.platform.read_text())
+    document["store"]["buckets"] = {"photos": {}}
+    document["store"]["replica"] |= {"user": "thems", "key_file": "store-key", "bucket_prefix": "acme-"}
+    prefixed = replace(places, platform=places.platform.with_name("prefixed.yaml"))
+    prefixed.platform.write_text(yaml.safe_dump(document))
+    places.home.make_bucket("photos")
+    for name in ("hat.jpg", "bag.jpg"):
+        put(places.home, "photos", name)
+    assert "there is no bucket acme-photos" in " ".join(prefixed.run(exit_code=ExitCode.HALTED).split())
+    places.away.make_bucket("acme-photos")
+    assert "bucket acme-photos is not versioned" in " ".join(prefixed.run(exit_code=5).split())
+    places.home.remove_object("photos", "bag.jpg")
+    assert "1 deleted" in prefixed.run(exit_code=5)
+    places.home.remove_object("photos", "hat.jpg")
+    prefixed.run("--from-replica")
+    assert names(places.home, "photos") == names(places.away, "acme-photos") == {"hat.jpg"}

@@ -36,6 +36,7 @@ def load(folder, document):
         ({"replica": {**REPLICA, "endpoint": "https://dr.example.com:0"}}, {}, "store.replica.endpoint"),
         ({"replica": {**REPLICA, "endpoint": "https://S3.example.com.:443/"}}, {}, "other than the primary's"),
         ({"replica": {**REPLICA, "endpoint": ENDPOINT}}, {}, "other than the primary's"),
+        ({"replica": {**REPLICA, "endpoint": "https://dr.example.com", "bucket_prefix": "a/"}}, {}, "bucket_prefix"),
     ],
 )
 def test_unsafe_or_unusable_settings_are_refused(tmp_path, store, uploads, key):

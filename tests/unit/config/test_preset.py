@@ -94,6 +94,13 @@ def test_renaming_the_shops_s3_user_removes_the_old_one(tmp_path: Path) -> None:
     assert store.cluster.users == {"shop2": ("uploads", "shop-files"), "reports": ("shop-files",)}
 
 
+def test_a_bucket_can_be_replaced_by_one_of_another_name(tmp_path: Path) -> None:
+    store = {"buckets": {"releases": None, "acme-releases": {}}}
+    platform = load(tmp_path, store=store, shop={"release_bucket": "acme-releases"})
+    assert platform.store
+    assert [*platform.store.buckets] == ["uploads", "shop-files", "backups", "acme-releases"]
+
+
 def test_parts_can_be_left_out(tmp_path: Path) -> None:
     platform = load(tmp_path, preset={"without": ["https", "store", "monitoring"]})
     assert [*platform.tiers] == ["balancer", "web", "db", "proxy"]

@@ -28,7 +28,7 @@ class Objects:
         """`endpoints` are equivalent URLs of one S3 service. Connect on first use."""
         self._store = store
         self._endpoints = endpoints
-        self.bucket = bucket
+        self.bucket = store.name_bucket(bucket)
 
     @cached_property
     def _endpoint(self) -> str:

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, closing, contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from io import BytesIO
@@ -42,7 +42,7 @@ class ReplicationEndpoint:
     """The buckets of one S3 service. Every method raises Unreachable or Transient on failure."""
 
     def __init__(self, store: Store, endpoints: Sequence[str]) -> None:
-        self.endpoint = find_reachable_endpoint(endpoints)
+        self.endpoint, self.name_bucket = find_reachable_endpoint(endpoints), store.name_bucket
         self._s3, self._buckets = connect(store, self.endpoint, CONCURRENCY), Buckets(store, self.endpoint)
 
     def list_objects(
@@ -53,11 +53,11 @@ class ReplicationEndpoint:
         The top-level folder `skip` is listed only as far as `prefixes` name parts of it.
         """
         found, folders = dict[str, ObjectEntry](), [*prefixes]
-        with self._translate_errors(bucket, "its objects cannot be listed"), ThreadPoolExecutor(CONCURRENCY) as pool:
-            if not self._s3.bucket_exists(bucket):
+        with self._use(bucket, "its objects cannot be listed") as actual, ThreadPoolExecutor(CONCURRENCY) as pool:
+            if not self._s3.bucket_exists(actual):
                 return None
             for level in range(LEVELS + 1):
-                lists = [*pool.map(partial(self._list, bucket, level == LEVELS), folders)]
+                lists = [*pool.map(partial(self._list, actual, level == LEVELS), folders)]
                 folders = [folder for _, below in lists for folder in below if folder != skip]
                 for entries, _ in lists:
                     found |= entries
@@ -80,8 +80,8 @@ class ReplicationEndpoint:
     def open_object(self, bucket: str, name: str) -> Iterator[Content]:
         """Yield an object as a stream of its stored bytes, without decoding."""
         with (
-            self._translate_errors(bucket, f"{name} cannot be read"),
-            closing(self._s3.get_object(bucket, name, request_headers={"Accept-Encoding": "identity"})) as response,
+            self._use(bucket, f"{name} cannot be read") as actual,
+            closing(self._s3.get_object(actual, name, request_headers={"Accept-Encoding": "identity"})) as response,
         ):
             response.decode_content = False
             headers = {key.lower(): value for key, value in response.headers.items()}
@@ -97,29 +97,29 @@ class ReplicationEndpoint:
         Raise Transient if the upload fails; the previous object is then unchanged.
         """
         source_etag = {SOURCE_ETAG_HEADER: content.etag} if "-" in content.etag or content.size > PART_SIZE else {}
-        with self._translate_errors(bucket, f"{name} cannot be written"):
+        with self._use(bucket, f"{name} cannot be written") as actual:
             put = self._s3.put_object(
-                bucket, name, content.stream, content.size, content.kind, metadata={**content.headers, **source_etag},
+                actual, name, content.stream, content.size, content.kind, metadata={**content.headers, **source_etag},
                 part_size=PART_SIZE, num_parallel_uploads=1,
             )  # fmt: skip
         return put.version_id is not None
 
     def fetch_source_etag(self, bucket: str, name: str) -> str:
         """Return the source ETag recorded on a replicated object, or "" if there is none."""
-        with self._translate_errors(bucket, f"{name} cannot be inspected"):
-            metadata = self._s3.stat_object(bucket, name).metadata or {}
+        with self._use(bucket, f"{name} cannot be inspected") as actual:
+            metadata = self._s3.stat_object(actual, name).metadata or {}
         return next((str(value) for key, value in metadata.items() if key.lower() == SOURCE_ETAG_HEADER), "")
 
     def has_bucket(self, bucket: str) -> bool:
         """Return whether a bucket exists."""
-        with self._translate_errors(bucket, "it cannot be found"):
-            return self._s3.bucket_exists(bucket)
+        with self._use(bucket, "it cannot be found") as actual:
+            return self._s3.bucket_exists(actual)
 
     def has_object(self, bucket: str, name: str) -> bool:
         """Return whether an object currently exists."""
-        with self._translate_errors(bucket, f"{name} cannot be inspected"):
+        with self._use(bucket, f"{name} cannot be inspected") as actual:
             try:
-                self._s3.stat_object(bucket, name)
+                self._s3.stat_object(actual, name)
             except S3Error as error:
                 if error.code in MISSING:
                     return False
@@ -128,23 +128,23 @@ class ReplicationEndpoint:
 
     def remove(self, bucket: str, name: str) -> None:
         """Delete an object. A versioned bucket retains its versions."""
-        with self._translate_errors(bucket, f"{name} cannot be deleted"):
-            self._s3.remove_object(bucket, name)
+        with self._use(bucket, f"{name} cannot be deleted") as actual:
+            self._s3.remove_object(actual, name)
 
     def find_protection_gap(self, bucket: str) -> str:
         """Return how an attacker with the access key could destroy a bucket's data, or "" if that is impossible.
 
         The permission to delete versions is probed with a key that does not exist. Settings are written unchanged.
         """
-        with self._translate_errors(bucket, "its deletion protection cannot be checked"):
-            some = next((found for found in self._s3.list_objects(bucket, recursive=True) if found.object_name), None)
-            known = some and self._s3.stat_object(bucket, str(some.object_name)).version_id
+        with self._use(bucket, "its deletion protection cannot be checked") as actual:
+            some = next((found for found in self._s3.list_objects(actual, recursive=True) if found.object_name), None)
+            known = some and self._s3.stat_object(actual, str(some.object_name)).version_id
             if some and known in (None, "null"):
-                return f"bucket {bucket} is not versioned on the replica: enable versioning"
-            if ways := " and ".join(self._list_ways_to_destroy(bucket, is_versioned=bool(some))):
-                return f"the key can {ways} in bucket {bucket} on the replica: revoke that permission"
-            if self._buckets.is_minio() and not self._has_object_lock(bucket):
-                return f"bucket {bucket} on the replica needs Object Lock enabled, because it is MinIO: recreate it"
+                return f"bucket {actual} is not versioned on the replica: enable versioning"
+            if ways := " and ".join(self._list_ways_to_destroy(actual, is_versioned=bool(some))):
+                return f"the key can {ways} in bucket {actual} on the replica: revoke that permission"
+            if self._buckets.is_minio() and not self._has_object_lock(actual):
+                return f"bucket {actual} on the replica needs Object Lock enabled, because it is MinIO: recreate it"
         return ""
 
     def _list_ways_to_destroy(self, bucket: str, is_versioned: bool) -> list[str]:
@@ -172,9 +172,9 @@ class ReplicationEndpoint:
 
     def read_internal(self, bucket: str, name: str) -> bytes | None:
         """Return a small replication metadata object, or None if it does not exist."""
-        with self._translate_errors(bucket, f"{name} cannot be read"):
+        with self._use(bucket, f"{name} cannot be read") as actual:
             try:
-                with closing(self._s3.get_object(bucket, name)) as response:
+                with closing(self._s3.get_object(actual, name)) as response:
                     return response.read()
             except S3Error as error:
                 if error.code in MISSING:
@@ -187,15 +187,19 @@ class ReplicationEndpoint:
 
     def overwrite_internal(self, bucket: str, name: str, text: bytes) -> None:
         """Write a replication metadata object that changes often. Delete its old versions, if the key may."""
-        with self._translate_errors(bucket, f"{name} cannot be written"):
-            new = self._s3.put_object(bucket, name, BytesIO(text), len(text)).version_id
+        with self._use(bucket, f"{name} cannot be written") as actual:
+            new = self._s3.put_object(actual, name, BytesIO(text), len(text)).version_id
             with suppress(S3Error):  # the bucket's lifecycle rule deletes them later
-                for old in self._s3.list_objects(bucket, name, include_version=True) if new else ():
+                for old in self._s3.list_objects(actual, name, include_version=True) if new else ():
                     if old.object_name == name and old.version_id != new and str(old.is_latest).lower() != "true":
-                        self._s3.remove_object(bucket, name, old.version_id)
+                        self._s3.remove_object(actual, name, old.version_id)
 
-    def _translate_errors(self, bucket: str, message: str) -> AbstractContextManager[None]:
-        return translate_s3_errors(f"bucket {bucket} at {self.endpoint}", message)
+    @contextmanager
+    def _use(self, bucket: str, message: str) -> Iterator[str]:
+        """Yield a bucket's name at this service, and translate errors."""
+        actual = self.name_bucket(bucket)
+        with translate_s3_errors(f"bucket {actual} at {self.endpoint}", message):
+            yield actual
 
 
 @contextmanager

@@ -56,6 +56,8 @@ class ReplicaConfig:
     """Certificate of the CA that issued the endpoint's certificate. Only for a private CA."""
     region: str = DEFAULT_REGION
     """Region for which requests are signed."""
+    bucket_prefix: str = ""
+    """Start of each bucket's name, such as `acme-`. At most cloud services, a name must be globally unique."""
     __pydantic_config__ = STRICT
 
 
@@ -78,5 +80,20 @@ class Store:
     region: str = DEFAULT_REGION
     """Region for which requests to `endpoint` are signed."""
     replica: ReplicaConfig | None = None
-    """Offsite S3 replica for disaster recovery, with buckets of the same names. If omitted, nothing is replicated."""
+    """Offsite S3 replica for disaster recovery, with the same buckets. If omitted, nothing is replicated."""
     __pydantic_config__ = STRICT
+
+    def name_bucket(self, bucket: str) -> str:
+        """Return what this S3 service calls one of `buckets`."""
+        return bucket
+
+
+@dataclass(frozen=True)
+class Replica(Store):
+    """The offsite replica, for the S3 clients. It is no section of the platform file."""
+
+    bucket_prefix: str = ""
+
+    def name_bucket(self, bucket: str) -> str:
+        """Return what the replica calls one of `buckets`."""
+        return self.bucket_prefix + bucket

@@ -8,7 +8,7 @@ from thems_jobs.core.plan import (
     Refusal,
 )
 from thems_jobs.core.schema.platform import Platform, list_addresses
-from thems_jobs.core.schema.store import Store, StoreCluster
+from thems_jobs.core.schema.store import Replica, Store, StoreCluster
 
 JOBS_USER = "thems"  # the S3 account of thems-jobs itself
 BINLOG_USER = "thems-binlog"  # that of the database nodes
@@ -95,9 +95,9 @@ def get_replica(store: Store) -> Store | None:
     """Return the offsite replica as a `Store`, or None if none is configured."""
     if (replica := store.replica) is None:
         return None
-    return Store(
+    return Replica(
         replica.key_file, store.buckets, endpoint=replica.endpoint, user=replica.user, ca_file=replica.ca_file,
-        region=replica.region,
+        region=replica.region, bucket_prefix=replica.bucket_prefix,
     )  # fmt: skip
 
 

@@ -31,6 +31,7 @@ from thems_jobs.core.schema.platform import ConfigError, Platform
 from thems_jobs.core.schema.store import DEFAULT_REGION, Store
 
 BUCKET = re.compile(r"[a-z0-9][a-z0-9-]{1,61}[a-z0-9]")  # S3's bucket naming rules, without dots
+BUCKET_FORM = "3 to 63 lower-case letters, digits and dashes"
 ENDPOINT = re.compile(r"(https?)://([A-Za-z0-9.-]+)(?::(\d{1,5}))?/?")
 URL_FORM = "https://HOST[:PORT]"
 PATH = re.compile(r"/([A-Za-z0-9._-]+/)+")
@@ -139,7 +140,7 @@ def _validate_buckets(store: Store) -> list[ConfigError]:
     for name, bucket in store.buckets.items():
         path = f"store.buckets.{name}"
         if not BUCKET.fullmatch(name):
-            found.append(ConfigError(path, repr(name), "3 to 63 lower-case letters, digits and dashes"))
+            found.append(ConfigError(path, repr(name), BUCKET_FORM))
         if bucket.path and not (bucket.public and PATH.fullmatch(bucket.path)):
             expected = "a path such as /pictures/, on a public bucket"
             found.append(ConfigError(f"{path}.path", repr(bucket.path), expected))
@@ -147,6 +148,9 @@ def _validate_buckets(store: Store) -> list[ConfigError]:
             days = getattr(bucket, key)
             if days is not None and not 1 <= days <= MAX_RETENTION_DAYS:
                 found.append(ConfigError(f"{path}.{key}", repr(days), f"1 to {MAX_RETENTION_DAYS} days"))
+    prefix = store.replica.bucket_prefix if store.replica else ""
+    if prefix and not all(BUCKET.fullmatch(prefix + name) for name in store.buckets):
+        found.append(ConfigError("store.replica.bucket_prefix", repr(prefix), f"the start of names of {BUCKET_FORM}"))
     paths = [(name, bucket.path) for name, bucket in store.buckets.items() if bucket.path]
     for (first, taken), (name, later) in combinations(paths, 2):
         if later.startswith(taken):  # the load balancers take the first match
