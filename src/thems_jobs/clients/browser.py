@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 PROGRAMS = ("chromium", "google-chrome")
 PAGE_MS = 60_000.0  # the first pages of a new release take seconds each
 STEP_MS = 30_000.0
-NETWORK_IDLE_MS = 5_000.0  # for requests that a page makes after loading
+NETWORK_IDLE_MS = 30_000.0  # for requests that a page makes after loading; half a page would be a visual difference
 UPLOADS = "/wp-content/uploads/"
 REFUSED = "net::ERR_CONNECTION_REFUSED"
 SCREENSHOT_OPTIONS = {"type": "jpeg", "quality": 70, "full_page": True, "animations": "disabled"}

@@ -1,6 +1,7 @@
 """A real browser against a small local shop that is configured with its public URL."""
 
 import threading
+import time
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import cycle
@@ -19,7 +20,8 @@ PAGES = {
                  <button name="thems" value="order">Order</button></form>""",
     "/red/": "<body style='background: red'>",
     "/broken/": "<script>missingFunction()</script><img src='/gone.png'>",
-    "/old/": "", "/shy/": "",
+    "/old/": "", "/shy/": "", "/slow/": "",
+    "/late/": "<body><script>fetch('/slow/').then(() => document.body.style.background = 'red')</script>",
     "/sale/": """<style>div { height: 300px }</style><div style="background: {colour}"></div>Hats""",
 }  # fmt: skip
 
@@ -38,6 +40,8 @@ class Shop(BaseHTTPRequestHandler):
         if path == "/cut/" or (path == "/shy/" and not Shop.was_asked):
             Shop.was_asked = path == "/shy/"
             return self.connection.close()
+        if path == "/slow/":
+            time.sleep(7)
         self.send_response(200 if path in PAGES else 404)
         self.send_header("Content-Type", "text/html")
         self.end_headers()
@@ -87,6 +91,11 @@ def test_a_redirect_is_followed(visitor: browser.BrowserSession) -> None:
     old, cart, red = (visitor.capture(path) for path in ("/old/", "/cart/", "/red/"))
     assert visitor.compute_diff_ratio(old, cart) == 0
     assert visitor.compute_diff_ratio(red, cart) > 0.9
+
+
+def test_a_page_that_waits_for_a_slow_api_is_captured_when_it_is_complete(visitor: browser.BrowserSession) -> None:
+    """As WooCommerce's block cart does, on a new release with a cold OPcache."""
+    assert visitor.compute_diff_ratio(visitor.capture("/red/"), visitor.capture("/late/")) == 0
 
 
 def test_areas_that_change_on_every_load_are_ignored(visitor: browser.BrowserSession) -> None:
