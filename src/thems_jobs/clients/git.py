@@ -31,10 +31,12 @@ def query_checkout(directory: Path, *arguments: str) -> str:
 
 
 def is_unpushed(path: Path) -> bool:
-    """Return whether a file differs from its version on the upstream branch, as last fetched. False without one."""
-    ask = partial(query_checkout, path.parent)
-    upstream = ask("rev-parse", "--verify", "@{upstream}")
-    return bool(upstream) and ask("rev-parse", f"{upstream}:./{path.name}") != ask("hash-object", "--", path.name)
+    """Return whether a file has changes that its upstream branch lacks, committed or not. False without one."""
+    path = path.resolve()
+    ask = partial(query_checkout, path.parent, "--no-optional-locks", "--literal-pathspecs")
+    return bool(ask("rev-parse", "--verify", "@{upstream}")) and bool(
+        ask("status", "--porcelain", "--", path.name) or ask("rev-list", "@{upstream}..HEAD", "--", path.name)
+    )
 
 
 def list_tracked_files(directory: Path) -> frozenset[Path]:

@@ -84,6 +84,8 @@ def _require_only_without_preset(schema: dict[str, Any]) -> None:
     rules = collect(schema)
     for section in (schema, *schema["$defs"].values()):
         section.pop("required", None)
+    for entries in (schema["properties"]["tiers"], schema["$defs"]["Store"]["properties"]["buckets"]):
+        entries["additionalProperties"] = {"anyOf": [entries["additionalProperties"], {"type": "null"}]}  # removes one
     only_preset = {"properties": {"preset": rules["properties"].pop("preset")}}
     schema |= {"if": {"required": ["preset"]}, "then": only_preset, "else": rules}
 

@@ -123,9 +123,10 @@ def apply_preset(preset: Preset, given: Settings) -> Settings:
     if users and isinstance(user, str):
         users[user] = users.pop("shop")  # a new name revokes the old one's key
     merged = merge(defaults, given)
-    for section, name in ((merged, "tiers"), (get_key(merged, "store"), "buckets")):
-        if isinstance(entries := get_key(section, name), dict):  # null removes one, as it does an optional section
-            section[name] = {key: entry for key, entry in entries.items() if entry is not None}
+    for path, names in (("tiers", SLOTS), ("store.buckets", get_key(defaults, "store.buckets") or ())):
+        for name in names:  # null removes one of the preset's, as it does an optional section
+            if isinstance(entries := get_key(merged, path), dict) and entries.get(name, "") is None:
+                del entries[name]
     return merged
 
 

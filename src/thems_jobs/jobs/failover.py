@@ -18,7 +18,7 @@ from thems_jobs.errors import Refused, ThemsError
 from thems_jobs.ops.chores.sessions import observe_machines
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.release_history import find_deployment
-from thems_jobs.ops.replica_writer import ReplicationPair
+from thems_jobs.ops.replica_writer import ReplicationPair, expect_replica_buckets
 
 
 def validate(platform: Platform) -> list[str]:
@@ -36,7 +36,7 @@ def validate(platform: Platform) -> list[str]:
 def find_recovery_point(platform: Platform) -> RecoveryPoint:
     """Return the end of the replica's recovery window. Nothing is written.
 
-    Raise Refused if it has no backup that the key decrypts, or lacks the release, and Unreachable if it is down.
+    Raise Refused if it lacks a bucket, or a backup that the key decrypts, and Unreachable if it is down.
     """
     cluster, replica = get_cluster_config(platform), get_replica(platform.store) if platform.store else None
     assert cluster and cluster.backup and replica and platform.shop  # noqa: S101, PT018 - validated
@@ -44,6 +44,7 @@ def find_recovery_point(platform: Platform) -> RecoveryPoint:
     bucket = Bucket(objects, prefix, Path(cluster.backup.encryption_key_file))
     backups = Backups(bucket, prefix, RetentionPolicy(), binlog_prefix=get_binlog_prefix(platform))
     try:
+        expect_replica_buckets(platform)
         positions = archive.list_positions(backups.list_backups())
     except ThemsError as error:
         error.subject = f"the replica at {replica.endpoint}"

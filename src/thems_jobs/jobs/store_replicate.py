@@ -23,7 +23,7 @@ from thems_jobs.core.roles.store import get_binlog_prefix, get_replica, get_stor
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.store import Store
 from thems_jobs.errors import Refused, ThemsError, Transient, Unreachable
-from thems_jobs.ops.replica_writer import ReplicationPair
+from thems_jobs.ops.replica_writer import ReplicationPair, expect_replica_buckets
 
 CONCURRENCY, LARGE, LARGE_CONCURRENCY = 16, 8 << 20, 2  # parallel transfers; fewer for objects over LARGE bytes
 PAUSE_S = 45.0  # between the starts of two passes; with the binlog's 5 s and the pass itself, the RPO is a minute
@@ -75,8 +75,10 @@ def replicate(platform: Platform, options: Parameters, clock: Clock, for_s: floa
 
     The passes go on for as long as large objects are being copied.
     A dry run compares once and writes nothing. Raise Unreachable if either side is down, Refused if another site is the
-    replica's writer, and Stopped on a stop request.
+    replica's writer or a bucket to restore is missing, and Stopped on a stop request.
     """
+    if options.from_replica or options.take_over:
+        expect_replica_buckets(platform)
     if options.take_over:
         return _take_over(platform, options, clock)
     until, done, next_scan = clock.now() + for_s, list[BucketResult](), 0.0
@@ -216,8 +218,8 @@ def _replicate_bucket(this: Pass, bucket: str, prefixes: Sequence[str] | None, s
     earlier_failures, earlier_copies = _collect_background(this, bucket)  # before the listing, which then has them
     at_source, at_target = _list_sides(this, (source, target), bucket, prefixes, since)
     if at_target is None:
-        missing = f"there is no bucket {target.name_bucket(bucket)} at {target.endpoint}: create it."
-        return BucketResult(bucket, len(at_source or {}), 0, failures=(missing,))
+        failure = f"there is no bucket {target.name_bucket(bucket)} at {target.endpoint}: create it."
+        return BucketResult(bucket, len(at_source or {}), 0, failures=(failure,))
     if not options.from_replica:  # again: the listing may have objects of a site that has taken over meanwhile
         pair.expect_writer([bucket])
     at_source = {

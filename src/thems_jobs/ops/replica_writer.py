@@ -9,6 +9,7 @@ from thems_jobs.core import replication
 from thems_jobs.core.replication import SITE_KEY, WRITER_KEY, Writer
 from thems_jobs.core.roles.store import get_replica, list_endpoints
 from thems_jobs.core.schema.platform import Platform
+from thems_jobs.errors import Refused
 
 
 class ReplicationPair:
@@ -34,7 +35,7 @@ class ReplicationPair:
         found = {name: self.replica.read_internal(name, WRITER_KEY) for name in buckets or self.store.buckets}
         site = self._read_site()
         for name, text in found.items():
-            replication.expect_writer(name, text, site)
+            replication.expect_writer(self.replica.name_bucket(name), text, site)
         return [name for name, text in found.items() if text is None]
 
     def name_writer(self, buckets: Iterable[str], now: float, ready: bool = True) -> None:
@@ -56,3 +57,14 @@ class ReplicationPair:
             bucket = next(filter(self.primary.has_bucket, buckets), buckets[0])
             self.primary.write_internal(bucket, SITE_KEY, BytesIO(site.encode()), len(site))
         return site
+
+
+def expect_replica_buckets(platform: Platform) -> None:
+    """Raise Refused if the replica lacks a bucket, which would be restored as empty; Unreachable if it is down."""
+    replica = get_replica(platform.store) if platform.store else None
+    assert replica  # noqa: S101 - validated
+    endpoint = ReplicationEndpoint(replica, [replica.endpoint])
+    if missing := [replica.name_bucket(name) for name in replica.buckets if not endpoint.has_bucket(name)]:
+        detail = f"it has no bucket {', '.join(missing)}."
+        remedy = "Check store.replica.bucket_prefix. Create a bucket that was never replicated. Nothing was changed."
+        raise Refused("failover-replica-unusable", f"the replica at {replica.endpoint}", detail, remedy)

@@ -233,6 +233,10 @@ def test_a_manifest_that_jenkins_would_undo_is_a_warning(tmp_path: Path) -> None
     assert list_warned_after("push -u origin main", "add site.yaml", "commit -m new", "push") == [True] * 3 + [False]
     (folder / "site.yaml").write_text((folder / "site.yaml").read_text().replace("Test", "Hats"))
     assert list_warned_after("status", "commit -am title", "push") == [True, True, False]
+    assert list_warned_after("reset --hard HEAD~") == [False], "it needs a pull"
+    (folder / "site.yaml").rename(folder / "real.yaml")
+    (folder / "site.yaml").symlink_to("real.yaml")
+    assert list_warned_after("add site.yaml real.yaml", "commit -m link", "push --force") == [True, True, False]
 
 
 def test_a_version_that_broke_a_release_is_blocked_until_a_newer_one_exists(site: Site, org: WordPressServer) -> None:

@@ -20,6 +20,7 @@ from uuid import uuid4
 import pytest
 import yaml
 from minio import Minio
+from minio.versioningconfig import VersioningConfig
 
 from tests.support.balancer_lab import log_in_to
 from tests.support.platform_files import whole_example, without_database
@@ -62,7 +63,7 @@ class Places:
         """Run the command and return its output."""
         done = subprocess.run(self.command(*options), capture_output=True, text=True, check=False, timeout=200)
         assert done.returncode == exit_code, done.stdout + done.stderr
-        return done.stdout
+        return done.stdout or done.stderr
 
     def command(self, *options: str) -> list[str]:
         program = Path(sys.executable).with_name("thems-jobs")
@@ -533,6 +534,8 @@ def test_the_replicas_buckets_can_have_a_prefix(places: Places) -> None:
     for name in ("hat.jpg", "bag.jpg"):
         put(places.home, "photos", name)
     assert "there is no bucket acme-photos" in " ".join(prefixed.run(exit_code=ExitCode.HALTED).split())
+    for option in ("--from-replica", "--take-over"):
+        assert "no bucket acme-photos" in " ".join(prefixed.run(option, exit_code=ExitCode.REFUSED).split())
     places.away.make_bucket("acme-photos")
     assert "bucket acme-photos is not versioned" in " ".join(prefixed.run(exit_code=5).split())
     places.home.remove_object("photos", "bag.jpg")
@@ -540,3 +543,6 @@ def test_the_replicas_buckets_can_have_a_prefix(places: Places) -> None:
     places.home.remove_object("photos", "hat.jpg")
     prefixed.run("--from-replica")
     assert names(places.home, "photos") == names(places.away, "acme-photos") == {"hat.jpg"}
+    places.away.set_bucket_versioning("acme-photos", VersioningConfig("Enabled"))
+    put(places.home, "photos", "scarf.jpg")
+    assert "not versioned" not in " ".join(prefixed.run(exit_code=5).split()), "only its first objects are not"

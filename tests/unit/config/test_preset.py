@@ -99,6 +99,15 @@ def test_a_bucket_can_be_replaced_by_one_of_another_name(tmp_path: Path) -> None
     platform = load(tmp_path, store=store, shop={"release_bucket": "acme-releases"})
     assert platform.store
     assert [*platform.store.buckets] == ["uploads", "shop-files", "backups", "acme-releases"]
+    schema = build_json_schema("platform")
+    assert [*Draft202012Validator(schema).iter_errors(merge(SHORT, {"store": store, "tiers": {"monitor": None}}))] == []
+
+
+@pytest.mark.parametrize("given", [{"store": {"buckets": {"extra": None}}}, {"tiers": {"extra": None}}])
+def test_an_empty_entry_that_the_preset_lacks_is_an_error(tmp_path: Path, given: dict[str, Any]) -> None:
+    with pytest.raises(UsageError) as caught:
+        load(tmp_path, **given)
+    assert "extra" in caught.value.problems[0]
 
 
 def test_parts_can_be_left_out(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from thems_jobs.core.chores import check_wp_command, redact_shell_command, redac
     [
         ("plugin install hello --activate", "`plugins`"), ("--skip-plugins plugin --quiet upgrade --all", "`plugins`"),
         ("option update active_plugins []", "`plugins`"), ("theme activate x", "`theme`"),
-        ("core update", "`wordpress`"), ("config set WP_DEBUG true", "`constants`"),
+        ("core update", "`core`"), ("config set WP_DEBUG true", "`constants`"),
         ("language plugin install --all de_DE", "`languages`"), ("core language install de_DE", "`languages`"),
         ("maintenance-mode activate", "thems-jobs maintenance"), ("cli update", "binaries.wp_cli"),
         ("@all user list", "@all"), ("user list --path=/srv/shop/next", "--path"),

@@ -9,6 +9,7 @@ from io import BytesIO
 from typing import BinaryIO, cast
 
 from minio.commonconfig import ENABLED
+from minio.datatypes import Object
 from minio.error import S3Error
 from minio.versioningconfig import VersioningConfig
 
@@ -138,14 +139,21 @@ class ReplicationEndpoint:
         """
         with self._use(bucket, "its deletion protection cannot be checked") as actual:
             some = next((found for found in self._s3.list_objects(actual, recursive=True) if found.object_name), None)
-            known = some and self._s3.stat_object(actual, str(some.object_name)).version_id
-            if some and known in (None, "null"):
-                return f"bucket {actual} is not versioned on the replica: enable versioning"
+            if some and not (self._has_version(actual, some) or self._has_version(actual, self._find_newest(actual))):
+                return f"bucket {actual} is not versioned on the replica: enable versioning (the next copy shows it)"
             if ways := " and ".join(self._list_ways_to_destroy(actual, is_versioned=bool(some))):
                 return f"the key can {ways} in bucket {actual} on the replica: revoke that permission"
             if self._buckets.is_minio() and not self._has_object_lock(actual):
                 return f"bucket {actual} on the replica needs Object Lock enabled, because it is MinIO: recreate it"
         return ""
+
+    def _has_version(self, bucket: str, found: Object) -> bool:
+        """The key may not read the bucket's setting. An object from before versioning has no version."""
+        return self._s3.stat_object(bucket, str(found.object_name)).version_id not in (None, "null")
+
+    def _find_newest(self, bucket: str) -> Object:
+        listed: Iterable[Object] = self._s3.list_objects(bucket, recursive=True)
+        return max(listed, key=lambda found: found.last_modified.timestamp() if found.last_modified else 0.0)
 
     def _list_ways_to_destroy(self, bucket: str, is_versioned: bool) -> list[str]:
         s3, found = self._s3, list[str]()
