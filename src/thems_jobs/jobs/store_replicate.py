@@ -217,14 +217,14 @@ def _replicate_bucket(this: Pass, bucket: str, prefixes: Sequence[str] | None, s
     source, target = (pair.replica, pair.primary) if options.from_replica else (pair.primary, pair.replica)
     earlier_failures, earlier_copies = _collect_background(this, bucket)  # before the listing, which then has them
     at_source, at_target = _list_sides(this, (source, target), bucket, prefixes, since)
-    if at_target is None:
-        failure = f"there is no bucket {target.name_bucket(bucket)} at {target.endpoint}: create it."
-        return BucketResult(bucket, len(at_source or {}), 0, failures=(failure,))
-    if not options.from_replica:  # again: the listing may have objects of a site that has taken over meanwhile
-        pair.expect_writer([bucket])
     at_source = {
         name: entry for name, entry in (at_source or {}).items() if not name.startswith(replication.METADATA_PREFIX)
     }
+    if at_target is None:
+        failure = f"there is no bucket {target.name_bucket(bucket)} at {target.endpoint}: create it."
+        return BucketResult(bucket, len(at_source), 0, failures=(failure,))
+    if not options.from_replica:  # again: the listing may have objects of a site that has taken over meanwhile
+        pair.expect_writer([bucket])
     seen = replication.compare(at_source, at_target)
     other = [*seen.other, *_find_differing(source, target, bucket, at_source, at_target, seen.doubtful)]
     if options.from_replica:  # only objects that are newer on the replica are copied back
