@@ -221,11 +221,12 @@ def test_documented_commands_create_a_ca_that_passes_strict_verification(tmp_pat
     assert commands
     for number, command in enumerate(commands):
         directory = tmp_path / str(number)
-        directory.mkdir()
+        for name in ("secrets", "certs"):  # as after `init`
+            (directory / name).mkdir(parents=True)
         run_shell(command, directory)
-        (pem,), (key,) = directory.glob("*.pem"), directory.glob("*.key")
+        (pem,), (key,) = directory.rglob("*.pem"), directory.rglob("*.key")
         usage = x509.load_pem_x509_certificate(pem.read_bytes()).extensions.get_extension_for_class(x509.KeyUsage)
         assert usage.value.key_cert_sign, command
         leaf = trustme.CA.from_pem(pem.read_bytes(), key.read_bytes()).issue_cert("db-1")
         leaf.cert_chain_pems[0].write_to_path(directory / "leaf")
-        run_shell(f"openssl verify -x509_strict -CAfile {pem.name} leaf", directory)
+        run_shell(f"openssl verify -x509_strict -CAfile {pem.relative_to(directory)} leaf", directory)
