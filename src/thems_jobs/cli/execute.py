@@ -171,8 +171,7 @@ def preview(
             return _report_aborted(job, invocation, started_at)
     refusals = (*plan.refusals, *approval.check_approval(plan, invocation.expect_plan, facts.known_record.approved))
     closed = humanize.format_count(len(refusals), "gate is", "gates are") + " closed"
-    other = None if job.is_read_only else queue.find_run_ahead(facts.known_record, "", partial(_is_alive, facts.at))
-    if other:
+    if other := queue.find_run_ahead(facts.known_record, "", partial(_is_alive, facts.at)):
         plan = replace(plan, notes=(*plan.notes, queue.format_queue_note(other, job.platform.time_zone)))
     if refusals and not (other and plan.steps) and not (plan.repairs and refusals == plan.refusals):
         result = (ExitCode.REFUSED, f"It would be refused: {closed}. Nothing was changed.")

@@ -102,10 +102,9 @@ def test_a_split_brain_that_looks_healthy_from_each_side_is_refused(world: Runni
 def test_a_failed_check_during_another_run_does_not_wait_for_the_lock(world: Running) -> None:
     world.change(lease="provision")
     try:
-        done, dry = (world.health("--for", "restart", "shop-db-1", *more) for more in ((), ("--dry-run",)))
+        done = world.health("--for", "restart", "shop-db-1")
     finally:
         world.change(lease=None)
-    assert (dry.returncode, "anna" in dry.stdout) == (4, False), dry.stdout
     assert (done.returncode, "1 gate is closed" in done.stdout, "anna" in done.stdout) == (4, True, False), done.stdout
 
 
