@@ -533,8 +533,10 @@ def test_the_replicas_buckets_can_have_a_prefix(places: Places) -> None:
     places.home.make_bucket("photos")
     for name in ("hat.jpg", "bag.jpg"):
         put(places.home, "photos", name)
-    assert "there is no bucket acme-photos" in " ".join(prefixed.run(exit_code=ExitCode.HALTED).split())
-    assert "0 of 2" in prefixed.run(exit_code=ExitCode.HALTED), "the site's own ID is not counted"
+    put(places.home, "photos", SITE_KEY, uuid4().hex.encode())
+    said = " ".join(prefixed.run(exit_code=ExitCode.HALTED).split())
+    assert "there is no bucket acme-photos" in said
+    assert "0 of 2" in said, "the site's own ID is not counted"
     for option in ("--from-replica", "--take-over"):
         assert "no bucket acme-photos" in " ".join(prefixed.run(option, exit_code=ExitCode.REFUSED).split())
     places.away.make_bucket("acme-photos")
