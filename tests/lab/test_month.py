@@ -316,8 +316,9 @@ def expect_nothing_lost_or_leaked(month: Month, tiers: list[str], temporary: Pat
     assert not {key for key, value in shop.record().items() if value} & {"lease", "asks", "claims", "intents"}
     volumes = shop.client.call("GET", "/nodes/pve1/storage/shared/content")
     assert {int(one["vmid"]) for one in volumes if one.get("vmid")} <= {vm.vmid for vm in shop.vms()}
-    assert [*temporary.iterdir(), *shop.layout.backups.rglob("*.partial")] == []
     assert "as declared" in month.run("provision", "--dry-run").said
+    # Only now: Routine was stopped, and a stopped run leaves its temporary directory to the next.
+    assert [*temporary.iterdir(), *shop.layout.backups.rglob("*.partial")] == []
 
 
 def live(chapter: Callable[[Month], None], terminal: Terminal) -> None:
