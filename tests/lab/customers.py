@@ -118,9 +118,10 @@ class Customers:
                 done.set()
             list(running)
 
-    def write_off(self, since: float) -> list[str]:
-        """Give up and return the orders and uploads after a Unix time that are missing."""
-        later = {one for one, at in (self.ledger.orders | self.ledger.uploads).items() if at >= since}
+    def write_off(self, since: float, upload_lag_s: float = 0.0) -> list[str]:
+        """Give up and return the missing orders after a Unix time, and uploads from `upload_lag_s` earlier."""
+        later = {one for one, at in self.ledger.orders.items() if at >= since}
+        later |= {one for one, at in self.ledger.uploads.items() if at >= since - upload_lag_s}
         self.ledger.written_off += (lost := sorted(self.find_missing() & later))
         return lost
 

@@ -182,7 +182,7 @@ def hold_an_event(month: Month) -> None:
 def meet_a_rush(month: Month) -> None:
     """The host has no spare cores for the new web server, so the shop stays overloaded until the crowd leaves."""
     shop, platform = month.shop, month.shop.platform_with({"autoscaling": {"maximum": 3, "cooldown_s": 60}})
-    with month.open(fails="HTTP (429|503)", rings="shop-overloaded"):
+    with month.open(fails="HTTP (429|503)", rings="shop-overloaded|does not load within"):  # a real outage, unplanned
         autoscaler = shop.start("autoscale", "--loop-minutes", "30", "--yes", platform=platform)
         with crowding(shop, "/?s=hat") as crowd:
             crowd.grow_to(30, click_s=1)
@@ -278,7 +278,8 @@ def lose_the_site(month: Month) -> None:
     said = " ".join(month.run("failover", "--yes", codes=(0, 5)).said.split())
     assert "The shop is open at this site" in said
     point = datetime.fromisoformat(re.findall(r"orders after (\S+) are lost", said)[0]).timestamp()
-    print(f"Lost: the last {lost_at - point:.0f} s, with {month.customers.write_off(point)}")
+    assert "Uploads can be missing from a minute earlier" in said
+    print(f"Lost: the last {lost_at - point:.0f} s, with {month.customers.write_off(point, upload_lag_s=60)}")
     assert lost_at - point < 2 * PAUSE_S, "the RPO is one pause of the replication, and one pass"
 
 

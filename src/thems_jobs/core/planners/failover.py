@@ -101,4 +101,5 @@ def describe_end(platform: Platform, state: FailoverState, has_certificate: bool
     todo += [] if has_certificate else ["Then get the certificate: thems-jobs certificate"]
     todo += ["Push this platform file, and start its backups and replication: thems-jobs jobs-sync apply"]
     result = "The shop is open at this site." if is_open else "The shop is restored, but see: thems-jobs status"
-    return [rto, f"RPO: orders after {moment} are lost.", "What remains:", *(f"- {line}" for line in todo), result]
+    rpo = f"RPO: orders after {moment} are lost. Uploads can be missing from a minute earlier."  # they are copied last
+    return [rto, rpo, "What remains:", *(f"- {line}" for line in todo), result]
