@@ -18,7 +18,6 @@ from tests.support.earlier_commits import install
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3600)]
 
 EARLIER = os.environ.get("THEMS_TEST_EARLIER", "c752bf22")  # the last commit with standalone scripts on the VMs
-NEEDS_MORE = ("venv.sh", "jobs-sync")  # than the lab has
 
 
 def drop_later_options(terminal: Terminal) -> None:
@@ -52,7 +51,7 @@ def take_over(terminal: Terminal, shop: DatabaseShop) -> None:
     steps = "".join(read_commands("how-to/upgrade-thems-jobs.md", "Upgrade steps")).splitlines()
     vms = {vm.vmid for vm in shop.vms() if vm.status == "running"}
     with shopping(shop), uploading(shop, pause_s=20) as uploads:
-        for step in (one for one in steps if not any(word in one for word in NEEDS_MORE)):
+        for step in (one for one in steps if "jobs-sync" not in one):  # the lab has no Jenkins
             changes = step.split()[1:] in (["template", "build"], ["provision"], ["wordpress-update"])
             print(terminal.run(f"{step} --yes" if changes else step))
     assert uploads
