@@ -118,10 +118,10 @@ class Customers:
                 done.set()
             list(running)
 
-    def write_off(self, since: float, upload_lag_s: float = 0.0) -> list[str]:
-        """Give up and return the missing orders after a Unix time, and uploads from `upload_lag_s` earlier."""
+    def write_off(self, since: float, uploads_since: float = 0.0) -> list[str]:
+        """Give up and return the missing orders and uploads after a Unix time. Uploads may have their own."""
         later = {one for one, at in self.ledger.orders.items() if at >= since}
-        later |= {one for one, at in self.ledger.uploads.items() if at >= since - upload_lag_s}
+        later |= {one for one, at in self.ledger.uploads.items() if at >= (uploads_since or since)}
         self.ledger.written_off += (lost := sorted(self.find_missing() & later))
         return lost
 

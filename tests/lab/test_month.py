@@ -277,10 +277,11 @@ def lose_the_site(month: Month) -> None:
         lose_everything(month.shop)
     said = " ".join(month.run("failover", "--yes", codes=(0, 5)).said.split())
     assert "The shop is open at this site" in said
-    point = datetime.fromisoformat(re.findall(r"orders after (\S+) are lost", said)[0]).timestamp()
-    assert "Uploads can be missing from a minute earlier" in said
-    print(f"Lost: the last {lost_at - point:.0f} s, with {month.customers.write_off(point, upload_lag_s=60)}")
+    reported = re.findall(r"orders after (\S+) are lost. Uploads after (\S+) can be missing", said)[0]
+    point, uploads_point = (datetime.fromisoformat(one).timestamp() for one in reported)
+    print(f"Lost: the last {lost_at - point:.0f} s, with {month.customers.write_off(point, uploads_point)}")
     assert lost_at - point < 2 * PAUSE_S, "the RPO is one pause of the replication, and one pass"
+    assert lost_at - uploads_point < 3 * PAUSE_S, "a pass records the start of the one before it"
 
 
 def pass_a_day(month: Month) -> None:

@@ -99,15 +99,16 @@ def _copy_replica(platform: "Platform", clients: "Clients", state: "FailoverStat
     from thems_jobs.jobs.failover import find_recovery_point
 
     # In a drill, production goes on writing, so only what was there before the copy is complete.
-    read_at, point = clients.clock.now(), find_recovery_point(platform) if state.is_drill else None
+    read_at, before = clients.clock.now(), find_recovery_point(platform)
     typer.echo("Copying uploads, releases and backups from the replica …", err=True)
     options = store_replicate.Parameters(from_replica=state.is_drill, take_over=not state.is_drill)
     result = call_interruptibly(clients.clock, partial(store_replicate.replicate, platform, options, clients.clock))
     if result.exit is not ExitCode.OK:
         raise StepFailed("the replica", result.message, "Run the same command again.")
     typer.echo(result.message, err=True)
-    point = point or find_recovery_point(platform)
-    return replace(state, cluster=point.cluster, point=point.at, read_at=read_at)
+    point = before if state.is_drill else find_recovery_point(platform)
+    uploads_at = max(before.uploads_at, point.uploads_at)  # a takeover removes the sync marker
+    return replace(state, cluster=point.cluster, point=point.at, read_at=read_at, uploads_at=uploads_at)
 
 
 def _restore(platform: "Platform", running: stages.Stages, state: "FailoverState") -> bool:

@@ -155,6 +155,7 @@ class FailoverState:
     point: float = 0.0
     read_at: float = 0.0
     ended_at: float = 0.0
+    uploads_at: float = 0.0  # the replica had all uploads up to here
 
 
 @dataclass(frozen=True)
@@ -195,7 +196,7 @@ def read(description: str, platform: str) -> Record:
             seconds={STEPS.get(action, action): _number(value) for action, value in data.get("seconds", {}).items()},
             capacity=_capacity(*data["capacity"][:3]) if "capacity" in data else None,
             imported=_import_state(*data["imported"][:8]) if "imported" in data else None,
-            failover=_failover_state(*data["failover"][:6]) if "failover" in data else None,
+            failover=_failover_state(*data["failover"][:7]) if "failover" in data else None,
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
         raise ValueError(f"{DAMAGED}: {error}") from error

@@ -19,6 +19,7 @@ from thems_jobs.errors import Refused
 METADATA_PREFIX = "thems-copy/"  # key prefix of thems-jobs' own objects, which are never replicated
 SYNC_MARKER_KEY = f"{METADATA_PREFIX}whole.json"  # time and object counts of the last full sync
 SYNCED_KEY = f"{METADATA_PREFIX}synced"  # in the site's own object storage: when the last complete pass began
+SYNCED_HEADER = "x-amz-meta-thems-synced"  # that time again, on each binlog segment in the replica
 # Two sites may have the same platform file and secrets, so a site's ID is kept with its data.
 SITE_KEY = f"{METADATA_PREFIX}site"  # in the site's own object storage: its random ID
 WRITER_KEY = f"{METADATA_PREFIX}writer.json"  # in each bucket of the replica: the only site that may change it

@@ -15,6 +15,7 @@ from thems_jobs.core.roles.database.retention import RetentionPolicy
 from thems_jobs.core.roles.store import get_binlog_prefix, get_replica
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import Refused, ThemsError
+from thems_jobs.jobs.store_replicate import fetch_replica_synced_at
 from thems_jobs.ops.chores.sessions import observe_machines
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.release_history import find_deployment
@@ -39,7 +40,7 @@ def find_recovery_point(platform: Platform) -> RecoveryPoint:
     Raise Refused if it lacks a bucket, or a backup that the key decrypts, and Unreachable if it is down.
     """
     cluster, replica = get_cluster_config(platform), get_replica(platform.store) if platform.store else None
-    assert cluster and cluster.backup and replica and platform.shop  # noqa: S101, PT018 - validated
+    assert cluster and cluster.backup and platform.store and replica and platform.shop  # noqa: S101, PT018 - validated
     prefix, objects = f"{platform.name}-{cluster.tier}-", Objects(replica, cluster.backup.bucket, [replica.endpoint])
     bucket = Bucket(objects, prefix, Path(cluster.backup.encryption_key_file))
     backups = Backups(bucket, prefix, RetentionPolicy(), binlog_prefix=get_binlog_prefix(platform))
@@ -62,7 +63,9 @@ def find_recovery_point(platform: Platform) -> RecoveryPoint:
     live = find_deployment(backups.journal, until)
     if live and not Objects(replica, platform.shop.release_bucket, [replica.endpoint]).list_sizes(live.release):
         live = None
-    return RecoveryPoint(until, start.uuid, live.release if live else "")
+    latest = max((backups.binlogs.format_path(one) for one in segments), default="")
+    uploads_at = fetch_replica_synced_at(platform.store, cluster.backup.bucket, latest)
+    return RecoveryPoint(until, start.uuid, live.release if live else "", uploads_at)
 
 
 def expect_own_store(platform: Platform) -> None:

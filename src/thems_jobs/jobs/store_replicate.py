@@ -13,6 +13,7 @@ from io import BytesIO
 from pathlib import Path
 
 from thems_jobs.clients.s3 import ReplicationEndpoint
+from thems_jobs.clients.s3.replication import SOURCE_ETAG_HEADER
 from thems_jobs.clock import Clock, Stopped, run_detached
 from thems_jobs.core import replication
 from thems_jobs.core.facts import Unknown
@@ -189,6 +190,20 @@ def fetch_synced_at(platform: Platform) -> float | Unknown | None:
     return at or Unknown("no replication has completed yet")
 
 
+def fetch_replica_synced_at(store: Store, bucket: str, segment: str) -> float:
+    """Return the Unix time up to which the replica has all small objects; 0 if unknown. Only the replica is asked.
+
+    `segment` is the key of its latest binlog segment in `bucket`, or "". A marker of its own would leave a version
+    with each pass, which the replica's key may not delete. Raise Unreachable or Transient on failure.
+    """
+    replica = get_replica(store)
+    assert replica  # noqa: S101 - validated
+    endpoint = ReplicationEndpoint(replica, [replica.endpoint])
+    stamp = endpoint.fetch_header(bucket, segment, replication.SYNCED_HEADER) if segment else ""
+    marker = _read_marker(endpoint, store)
+    return max(float(stamp) if stamp.isdigit() else 0.0, marker.at if marker and marker.whole else 0.0)
+
+
 def _read_synced_at(primary: ReplicationEndpoint, store: Store) -> float:
     text = primary.read_internal(replication.select_marker_bucket(store), replication.SYNCED_KEY) or b""
     return float(text) if text.isdigit() else 0.0
@@ -212,7 +227,7 @@ def _list_sides(
 
 
 def _replicate_bucket(this: Pass, bucket: str, prefixes: Sequence[str] | None, since: float) -> BucketResult:
-    """Replicate the objects of one bucket that `_list_sides` selects."""
+    """Replicate the objects of one bucket that `_list_sides` selects. The replica was complete at `since`, unless 0."""
     pair, options, binlogs = this.pair, this.options, get_binlog_prefix(this.pair.platform)
     source, target = (pair.replica, pair.primary) if options.from_replica else (pair.primary, pair.replica)
     earlier_failures, earlier_copies = _collect_background(this, bucket)  # before the listing, which then has them
@@ -240,7 +255,11 @@ def _replicate_bucket(this: Pass, bucket: str, prefixes: Sequence[str] | None, s
     in_sync = len(at_source) - len(missing)
     if options.dry_run:
         return BucketResult(bucket, len(at_source), in_sync, len(missing), len(extra), held_back)
-    copy, later = partial(_run_parallel, partial(_copy, source, target, bucket)), dict[str, int]()
+    stamp = {replication.SYNCED_HEADER: str(int(since))} if since and not options.from_replica else {}
+    copy = partial(
+        _run_parallel, lambda name: _copy(source, target, bucket, name, stamp if name.startswith(binlogs) else {})
+    )
+    later = dict[str, int]()
     if prefixes and this.until:
         later = {name: missing.pop(name) for name, size in [*missing.items()] if size > LARGE}
         if later and bucket not in this.background and not earlier_failures and this.now <= this.until:
@@ -271,9 +290,9 @@ def _find_differing(
     """Yield the objects for which neither side's source ETag shows that it was copied from the other."""
 
     def differs(name: str) -> bool:
-        if target.fetch_source_etag(bucket, name) == at_source[name].etag:
+        if target.fetch_header(bucket, name, SOURCE_ETAG_HEADER) == at_source[name].etag:
             return False
-        return source.fetch_source_etag(bucket, name) != at_target[name].etag
+        return source.fetch_header(bucket, name, SOURCE_ETAG_HEADER) != at_target[name].etag
 
     with ThreadPoolExecutor(CONCURRENCY) as pool:
         yield from (
@@ -306,10 +325,12 @@ def _run_parallel(act: Callable[[str], None], names: Mapping[str, int], stopping
     return failures, done
 
 
-def _copy(source: ReplicationEndpoint, target: ReplicationEndpoint, bucket: str, name: str) -> None:
+def _copy(
+    source: ReplicationEndpoint, target: ReplicationEndpoint, bucket: str, name: str, headers: Mapping[str, str]
+) -> None:
     try:
         with source.open_object(bucket, name) as content:
-            target.write(bucket, name, content)
+            target.write(bucket, name, replace(content, headers={**content.headers, **headers}))
     except ThemsError:
         if source.has_object(bucket, name):
             raise  # otherwise it was deleted after the listing

@@ -37,11 +37,17 @@ from thems_jobs.core.roles.database.archive import format_folder
 from thems_jobs.core.schema.database import BackupConfig, Database
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.shop import Administrator, ShopConfig, Uploads
-from thems_jobs.core.schema.store import BucketConfig
+from thems_jobs.core.schema.store import BucketConfig, Store
 from thems_jobs.core.shop.purge import PurgeResult
 from thems_jobs.errors import Refused, Unreachable
 from thems_jobs.jobs.purge import find_versions, purge_at, read
-from thems_jobs.jobs.store_replicate import Parameters, fetch_sync_marker, fetch_synced_at, replicate
+from thems_jobs.jobs.store_replicate import (
+    Parameters,
+    fetch_replica_synced_at,
+    fetch_sync_marker,
+    fetch_synced_at,
+    replicate,
+)
 
 pytestmark = pytest.mark.timeout(300)
 BUCKETS = {
@@ -268,6 +274,14 @@ def test_a_key_that_could_destroy_the_replica_is_reported(places: Places) -> Non
     assert "can delete object versions and suspend versioning" in json.dumps(json.loads(told)["warnings"])
 
 
+def test_a_rejected_key_says_what_to_check(places: Places) -> None:
+    document = yaml.safe_load(places.platform.read_text())
+    document["store"]["replica"]["user"] = "nobody"
+    other = places.platform.with_name("rejected.yaml")
+    other.write_text(yaml.safe_dump(document))
+    assert "Check the access key" in " ".join(Places(places.home, places.away, other).run(exit_code=4).split())
+
+
 def test_an_unreachable_replica_is_a_refusal(places: Places) -> None:
     document = yaml.safe_load(places.platform.read_text())
     document["store"]["replica"]["endpoint"] = "http://127.0.0.1:9"
@@ -431,6 +445,29 @@ def test_the_lag_counts_from_the_last_pass_that_copied_everything(sites: Sites) 
     assert isinstance(later, float)
     assert later > first + 200
     assert len([*sites.old_s3.list_objects(sites.bucket, SYNCED_KEY, include_version=True)]) == 1
+
+
+def test_the_replica_alone_tells_since_when_uploads_fail_although_the_binlog_arrives(sites: Sites) -> None:
+    assert sites.old.store
+    archive, lacking = f"{sites.bucket}-archive", f"{sites.bucket}-too"
+    for s3, bucket in ((sites.old_s3, archive), (sites.replica, archive), (sites.old_s3, lacking)):
+        s3.make_bucket(bucket)
+    store = replace(sites.old.store, buckets={**sites.old.store.buckets, archive: BucketConfig()})
+    broken = replace(store, buckets={**store.buckets, lacking: BucketConfig(public=True)})
+    database = Database(1000, cluster=replace(SETTINGS, backup=BackupConfig(bucket=archive)))
+    clock, began = HastyClock(), time.time()
+
+    def run(own: Store) -> float:
+        """Make a pass ten minutes after the last. Return up to which of them the replica says that it is complete."""
+        clock.offset_s += 600
+        put(sites.old_s3, archive, segment := f"shop-db-binlog/{format_folder(clock.now())}{uuid4()}")
+        replicate(replace(PLATFORM, database=database, store=own), Parameters(incremental=True), clock)
+        return round(
+            (fetch_replica_synced_at(replace(own, endpoint="http://127.0.0.1:9"), archive, segment) - began) / 600
+        )
+
+    assert fetch_replica_synced_at(store, archive, "") == 0
+    assert [run(own) for own in (store, store, store, broken, broken, store, store)] == [1, 1, 2, 3, 3, 3, 6]
 
 
 def test_slow_scans_are_spaced_out_but_keep_the_lag_below_its_limit(sites: Sites) -> None:

@@ -30,11 +30,11 @@ class BinlogArchive:
         """Return the segments from the hour of `since` (Unix time) on."""
         paths = self._storage.list_files(self._prefix, self._prefix + format_folder(max(0.0, since)))
         found = ((path, parse_segment(path.rpartition("/")[2])) for path in paths)
-        return [segment for path, segment in found if segment and path == self._format_path(segment)]
+        return [segment for path, segment in found if segment and path == self.format_path(segment)]
 
     def add(self, segment: Segment, content: IO[bytes]) -> None:
         """Store a segment as a member has sent it."""
-        self._storage.write_file(self._format_path(segment), content)
+        self._storage.write_file(self.format_path(segment), content)
 
     def read_all(
         self, segments: Sequence[Segment], progress: Callable[[int, int], None]
@@ -61,14 +61,14 @@ class BinlogArchive:
         """A member's key can overwrite a segment, so an older version may replace an unusable one."""
         if isinstance(content := self._read_version(segment, None), str):
             older = (
-                self._read_version(segment, one) for one in self._storage.list_old_versions(self._format_path(segment))
+                self._read_version(segment, one) for one in self._storage.list_old_versions(self.format_path(segment))
             )
             return next((one for one in older if not isinstance(one, str)), content)
         return content
 
     def _read_version(self, segment: Segment, version: str | None) -> Content:
         try:
-            packed = self._storage.read_file(self._format_path(segment), version)
+            packed = self._storage.read_file(self.format_path(segment), version)
             data = gzip.decompress(packed)
             own_name = packed[GZIP_NAME_AT:].partition(b"\0")[0].decode(errors="replace")
             if not segment.name.startswith(f"{own_name}.gz"):
@@ -77,5 +77,5 @@ class BinlogArchive:
         except (EOFError, ValueError, gzip.BadGzipFile, zlib.error) as error:
             return str(error).rstrip(".")
 
-    def _format_path(self, segment: Segment) -> str:
+    def format_path(self, segment: Segment) -> str:
         return f"{self._prefix}{format_folder(segment.until)}{segment.name}"

@@ -18,6 +18,7 @@ from thems_jobs.tls import create_context
 PROBE_TIMEOUT_S = 1.0  # a live host on the same network accepts a connection in milliseconds
 TIMEOUT_S = 30.0  # object storage takes 20 s to respond after losing its leader
 CONCURRENCY = 32  # endpoints probed in parallel
+DENIALS = ("AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch")
 FAILURES = (MinioException, urllib3.exceptions.HTTPError, OSError, *SHAPE_ERRORS)  # minio parses responses unchecked
 
 
@@ -69,7 +70,9 @@ def translate_s3_errors(subject: str, doing: str) -> Iterator[None]:
     try:
         yield
     except FAILURES as error:
-        raise Transient(subject, f"{doing}: {describe_failure(error)}.") from error
+        is_denied = isinstance(error, S3Error) and error.code in DENIALS  # it can pass, as during a key rotation
+        remedy = "Check the access key, and that its policy allows this in that bucket." if is_denied else ""
+        raise Transient(subject, f"{doing}: {describe_failure(error)}.", remedy) from error
 
 
 def describe_failure(error: BaseException) -> str:

@@ -105,11 +105,11 @@ class ReplicationEndpoint:
             )  # fmt: skip
         return put.version_id is not None
 
-    def fetch_source_etag(self, bucket: str, name: str) -> str:
-        """Return the source ETag recorded on a replicated object, or "" if there is none."""
+    def fetch_header(self, bucket: str, name: str, header: str) -> str:
+        """Return a header (lower case) of an object, or "" if it has none."""
         with self._use(bucket, f"{name} cannot be inspected") as actual:
             metadata = self._s3.stat_object(actual, name).metadata or {}
-        return next((str(value) for key, value in metadata.items() if key.lower() == SOURCE_ETAG_HEADER), "")
+        return next((str(value) for key, value in metadata.items() if key.lower() == header), "")
 
     def has_bucket(self, bucket: str) -> bool:
         """Return whether a bucket exists."""

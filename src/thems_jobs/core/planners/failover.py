@@ -17,11 +17,15 @@ RESUMED = "An earlier run has begun the restore. The steps that it has finished 
 
 @dataclass(frozen=True)
 class RecoveryPoint:
-    """The last second (`at`, Unix time) that the replica has of a cluster. `release` is "" if it is not recorded."""
+    """The last second (`at`, Unix time) that the replica has of a cluster. `release` is "" if it is not recorded.
+
+    It has all uploads up to `uploads_at`, which is 0 if that is unknown.
+    """
 
     at: float
     cluster: str
     release: str = ""
+    uploads_at: float = 0.0
 
 
 def isolate(platform: Platform) -> Platform:
@@ -70,13 +74,19 @@ def extend_plan(platform: Platform, whole: Plan, record: Record, point: Recovery
     moment = format_local_iso(point.at, platform.time_zone)
     release = f", with release {point.release[:12]}" if point.release else ""
     notes = (f"The replica has the shop up to {moment}{release}.", effect, *([] if point.release else [NO_HISTORY]))
-    notes += (RESUMED,) if state and state.cluster else ()
+    notes += (RESUMED,) if state and state.cluster else (_describe_uploads(platform, point.uploads_at),)
     copy = [] if state and state.cluster else [Step(Action.COPY_REPLICA, "store")]
     restore = [Step(action, DATABASE) for action in (Action.REPLAY, Action.RESTORE_DB, Action.REOPEN)]
     restore += [] if is_drill else [Step(Action.BACKUP, DATABASE)]
     whole = Plan() if is_restoring(record) else whole
     vms = replace(whole, notes=tuple(note for note in whole.notes if not note.startswith("In this order")))
     return append_steps(vms, [*copy, *restore], notes)
+
+
+def _describe_uploads(platform: Platform, at: float) -> str:
+    if not at:
+        return "Uploads of any age can be missing: the replica records no complete sync."
+    return f"Uploads after {format_local_iso(at, platform.time_zone)} can be missing."
 
 
 def drop_certificate_warning(plan: Plan) -> Plan:
@@ -88,18 +98,19 @@ def describe_end(platform: Platform, state: FailoverState, has_certificate: bool
     """Return the RTO and RPO, what remains for a person, and last the result."""
     moment = format_local_iso(state.point, platform.time_zone)
     rto = f"RTO: {format_seconds(state.ended_at - state.started_at)} since the first start of this command."
+    uploads = _describe_uploads(platform, state.uploads_at)
     if state.is_drill:
         rpo = f"RPO: the replica was {format_seconds(max(0.0, state.read_at - state.point))} behind, at {moment}."
         ready = "The VMs stay, which shortens the next drill or failover."
         domain, https = list_certificate_domains(platform)[0], platform.balancing.https
         visit = f"To log in, point {domain} to {platform.balancing.vip} in your hosts file, not in DNS."
         visit += " Your browser will warn of a self-signed certificate." if https and https.acme else ""
-        return [rto, rpo, visit, ready, "The drill has passed: the restored shop renders its pages."]
+        return [rto, f"{rpo} {uploads}", visit, ready, "The drill has passed: the restored shop renders its pages."]
     domains = " and ".join(list_certificate_domains(platform))
     rto += "" if has_certificate else " DNS and the certificate add to it."
     todo = [f"Point {domains} to {platform.balancing.vip}, or forward ports 80 and 443 to that address."]
     todo += [] if has_certificate else ["Then get the certificate: thems-jobs certificate"]
     todo += ["Push this platform file, and start its backups and replication: thems-jobs jobs-sync apply"]
     result = "The shop is open at this site." if is_open else "The shop is restored, but see: thems-jobs status"
-    rpo = f"RPO: orders after {moment} are lost. Uploads can be missing from a minute earlier."  # they are copied last
+    rpo = f"RPO: orders after {moment} are lost. {uploads}"
     return [rto, rpo, "What remains:", *(f"- {line}" for line in todo), result]

@@ -73,6 +73,16 @@ def test_a_drill_has_no_edges_and_alerts_nobody(platform: Platform) -> None:
     assert failover.isolate(external).zabbix is None
 
 
+@pytest.mark.parametrize("is_drill", [False, True])
+def test_the_plan_and_the_end_say_which_uploads_can_be_missing(platform: Platform, is_drill: bool) -> None:
+    for at, expected in ((0.0, "Uploads of any age can be missing"), (955.0, ":15:55")):
+        plan = failover.extend_plan(platform, Plan(), Record(), replace(POINT, uploads_at=at), is_drill)
+        site = Record(failover=(state := replace(DONE, is_drill=is_drill, uploads_at=at)))
+        assert record.read(record.write(site, "shop"), "shop") == site
+        assert expected in " ".join(plan.notes)
+        assert expected in failover.describe_end(platform, state, True, True)[1]
+
+
 def test_the_end_names_rto_rpo_and_what_remains(platform: Platform) -> None:
     good, bad = (failover.describe_end(platform, DONE, works, works) for works in (True, False))
     assert good[0].startswith("RTO: 10 min")
