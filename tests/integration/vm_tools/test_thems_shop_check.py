@@ -116,6 +116,21 @@ def test_failures_count_only_once_a_shop_was_seen(tmp_path: Path) -> None:
     assert [judge(result, tmp_path / "state") for result in results] == [None, "", "", "", down, placeholder]
 
 
+@pytest.mark.parametrize(
+    ("path", "p95"),
+    [
+        ("/wp-json/wc/store/v1/checkout", 9), ("/checkout/", 9), ("/wp-admin/async-upload.php", 0.2),
+        ("/wp-json/wp/v2/media", 0.2), ("/pl/wp-json/wc/v3/products/batch", 0.2),
+    ],
+)  # fmt: skip
+def test_the_response_time_is_that_of_customers_and_not_of_staff(tmp_path: Path, path: str, p95: float) -> None:
+    common = {"_msg": "-", "app": "request", "status": 200, "orders": "-"}
+    entries = [{"path": "/", "ms": 200, "agent": "thems-shop-check"}] * 10 + [{"path": path, "ms": 9000}] * 3
+    with log_store(tmp_path) as store:
+        store.take(json.dumps({"_time": format_iso(time.time() - 12), **common, **each}) for each in entries)
+        assert float(fetch_metrics({"logs": store.url.removeprefix("http://"), "query": shop.QUERY})["p95"]) == p95
+
+
 def test_metrics_count_customers_pages_and_are_missing_without_the_access_log(tmp_path: Path) -> None:
     def entry(path: str, status: int = 200, **fields: object) -> dict[str, object]:
         return {"app": "request", "path": path, "status": status, "ms": 200, "method": "GET", "orders": "-", **fields}

@@ -30,7 +30,8 @@ _OWN = 'agent:="thems-shop-check"'
 # Static files would hide the pages' errors. Client errors, such as a 404, are no page views, but the waiting room is.
 _PAGE = 'app:=request !path:~"[.](css|js|map|png|jpe?g|gif|webp|avif|svg|ico|woff2?|ttf|eot|mp4|webm)$"'
 _CUSTOMER = f"{_PAGE} {NOT_SYNTHETIC} !maintenance:=1"
-_TIMED = f'{_PAGE} status:<400 !path:~"^/wp-admin/|[.]php$"'
+# Of the REST API, customers use the Store API. The rest serves staff and integrations, where an upload takes seconds.
+_TIMED = f'{_PAGE} status:<400 (!path:~"^/wp-admin/|/wp-json/|[.]php$" or path:~"/wp-json/wc/store/")'
 _CHECKOUT = 'method:=POST !maintenance:=1 (ajax:=checkout or path:~"/(checkout|cart)/?$")'
 _HAS_ORDERS = f'{_OWN} orders:~"^[0-9]"'  # HAProxy logs a missing value as "-"
 _RUN = "app:=thems-jobs steps:>0 command:~"
