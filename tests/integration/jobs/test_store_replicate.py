@@ -71,6 +71,14 @@ class Places:
         assert done.returncode == exit_code, done.stdout + done.stderr
         return done.stdout or done.stderr
 
+    def change_replica(self, **settings: str) -> "Places":
+        """Return the same places with a second platform file, which has these settings in `store.replica`."""
+        document = yaml.safe_load(self.platform.read_text())
+        document["store"]["replica"] |= settings
+        other = self.platform.with_name(f"{uuid4()}.yaml")
+        other.write_text(yaml.safe_dump(document))
+        return replace(self, platform=other)
+
     def command(self, *options: str) -> list[str]:
         program = Path(sys.executable).with_name("thems-jobs")
         return [str(program), "store-replicate", "--platform", str(self.platform), *options]
@@ -266,28 +274,16 @@ def test_the_binlog_archive_is_replicated_by_the_hour_and_follows_its_retention(
 
 
 def test_a_key_that_could_destroy_the_replica_is_reported(places: Places) -> None:
-    document = yaml.safe_load(places.platform.read_text())
-    document["store"]["replica"] |= {"user": "thems", "key_file": "store-key"}
-    other = places.platform.with_name("unguarded.yaml")
-    other.write_text(yaml.safe_dump(document))
-    told = Places(places.home, places.away, other).run("--json", exit_code=5)
+    told = places.change_replica(user="thems", key_file="store-key").run("--json", exit_code=5)
     assert "can delete object versions and suspend versioning" in json.dumps(json.loads(told)["warnings"])
 
 
 def test_a_rejected_key_says_what_to_check(places: Places) -> None:
-    document = yaml.safe_load(places.platform.read_text())
-    document["store"]["replica"]["user"] = "nobody"
-    other = places.platform.with_name("rejected.yaml")
-    other.write_text(yaml.safe_dump(document))
-    assert "Check the access key" in " ".join(Places(places.home, places.away, other).run(exit_code=4).split())
+    assert "Check the access key" in " ".join(places.change_replica(user="nobody").run(exit_code=4).split())
 
 
 def test_an_unreachable_replica_is_a_refusal(places: Places) -> None:
-    document = yaml.safe_load(places.platform.read_text())
-    document["store"]["replica"]["endpoint"] = "http://127.0.0.1:9"
-    other = places.platform.with_name("away.yaml")
-    other.write_text(yaml.safe_dump(document))
-    Places(places.home, places.away, other).run(exit_code=4)
+    places.change_replica(endpoint="http://127.0.0.1:9").run(exit_code=4)
 
 
 @pytest.mark.nightly
@@ -299,11 +295,7 @@ def test_a_full_replica_is_reported_and_replication_resumes_when_there_is_space(
     try:
         with s3_server(tmp_path) as full:
             Buckets(store_in(tmp_path), f"http://{full}").ensure(BUCKETS)
-            document = yaml.safe_load(places.platform.read_text())
-            document["store"]["replica"]["endpoint"] = f"http://{full}"
-            other = places.platform.with_name("full.yaml")
-            other.write_text(yaml.safe_dump(document))
-            copy = Places(places.home, login(full, "thems"), other)
+            copy = replace(places.change_replica(endpoint=f"http://{full}"), away=login(full, "thems"))
             assert "The replica is out of sync" in copy.run(exit_code=6)
             subprocess.run(["mount", "-o", "remount,size=400m", tmp_path], check=True)
             assert "The replica is in sync" in copy.run()
