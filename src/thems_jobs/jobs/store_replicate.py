@@ -20,11 +20,11 @@ from thems_jobs.core.facts import Unknown
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.replication import BucketResult, Listing, ReplicationResult, SyncMarker
 from thems_jobs.core.roles.database.facts import JOURNAL
-from thems_jobs.core.roles.store import get_binlog_prefix, get_replica, get_store_cluster, list_endpoints
+from thems_jobs.core.roles.store import get_binlog_prefix, get_store_cluster, list_endpoints
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.store import Store
 from thems_jobs.errors import Refused, ThemsError, Transient, Unreachable
-from thems_jobs.ops.replica_writer import ReplicationPair, expect_replica_buckets
+from thems_jobs.ops.replica_writer import ReplicationPair, expect_replica_buckets, open_replica
 
 CONCURRENCY, LARGE, LARGE_CONCURRENCY = 16, 8 << 20, 2  # parallel transfers; fewer for objects over LARGE bytes
 PAUSE_S = 45.0  # between the starts of two passes; with the binlog's 5 s and the pass itself, the RPO is a minute
@@ -155,11 +155,10 @@ def _replicate_once(this: Pass, is_first: bool) -> tuple[list[BucketResult], boo
 def fetch_sync_marker(platform: Platform) -> SyncMarker | str | None:
     """Return the replica's sync marker, or why it is unavailable or another site's; None if there is no replica."""
     store = platform.store
-    replica = get_replica(store) if store else None
-    if store is None or replica is None:
+    if store is None or store.replica is None:
         return None
     try:
-        marker = _read_marker(ReplicationEndpoint(replica, [replica.endpoint]), store)
+        marker = _read_marker(open_replica(store), store)
         with suppress(Transient, Unreachable):  # the marker matters most when the primary is down
             ReplicationPair(platform).expect_writer()
     except Refused as error:
@@ -196,11 +195,9 @@ def fetch_replica_synced_at(store: Store, bucket: str, segment: str) -> float:
     `segment` is the key of its latest binlog segment in `bucket`, or "". A marker of its own would leave a version
     with each pass, which the replica's key may not delete. Raise Unreachable or Transient on failure.
     """
-    replica = get_replica(store)
-    assert replica  # noqa: S101 - validated
-    endpoint = ReplicationEndpoint(replica, [replica.endpoint])
-    stamp = endpoint.fetch_header(bucket, segment, replication.SYNCED_HEADER) if segment else ""
-    marker = _read_marker(endpoint, store)
+    replica = open_replica(store)
+    stamp = replica.fetch_header(bucket, segment, replication.SYNCED_HEADER) if segment else ""
+    marker = _read_marker(replica, store)
     return max(float(stamp) if stamp.isdigit() else 0.0, marker.at if marker and marker.whole else 0.0)
 
 

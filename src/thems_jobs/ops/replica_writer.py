@@ -9,7 +9,15 @@ from thems_jobs.core import replication
 from thems_jobs.core.replication import SITE_KEY, WRITER_KEY, Writer
 from thems_jobs.core.roles.store import get_replica, list_endpoints
 from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.schema.store import Store
 from thems_jobs.errors import Refused
+
+
+def open_replica(store: Store) -> ReplicationEndpoint:
+    """Return the endpoint of `store.replica`, which must be set. Raise Unreachable if it is down."""
+    replica = get_replica(store)
+    assert replica  # noqa: S101 - validated
+    return ReplicationEndpoint(replica, [replica.endpoint])
 
 
 class ReplicationPair:
@@ -20,12 +28,11 @@ class ReplicationPair:
 
     def __init__(self, platform: Platform) -> None:
         store = platform.store
-        replica = get_replica(store) if store else None
-        if store is None or replica is None:
+        if store is None or store.replica is None:
             raise ValueError("replication on a platform without a replica")
         self.platform, self.store = platform, store
         self.primary = ReplicationEndpoint(store, list_endpoints(platform))
-        self.replica = ReplicationEndpoint(replica, [replica.endpoint])
+        self.replica = open_replica(store)
 
     def expect_writer(self, buckets: Iterable[str] = ()) -> list[str]:
         """Raise Refused unless this site may change these buckets of the replica (default: all).
@@ -61,10 +68,9 @@ class ReplicationPair:
 
 def expect_replica_buckets(platform: Platform) -> None:
     """Raise Refused if the replica lacks a bucket, which would be restored as empty; Unreachable if it is down."""
-    replica = get_replica(platform.store) if platform.store else None
-    assert replica  # noqa: S101 - validated
-    endpoint = ReplicationEndpoint(replica, [replica.endpoint])
-    if missing := [replica.name_bucket(name) for name in replica.buckets if not endpoint.has_bucket(name)]:
+    assert platform.store  # noqa: S101 - validated
+    replica = open_replica(platform.store)
+    if missing := [replica.name_bucket(name) for name in platform.store.buckets if not replica.has_bucket(name)]:
         detail = f"it has no bucket {', '.join(missing)}."
         remedy = "Check store.replica.bucket_prefix. Create a bucket that was never replicated. Nothing was changed."
         raise Refused("failover-replica-unusable", f"the replica at {replica.endpoint}", detail, remedy)
