@@ -94,6 +94,14 @@ def test_renaming_the_shops_s3_user_removes_the_old_one(tmp_path: Path) -> None:
     assert store.cluster.users == {"shop2": ("uploads", "shop-files"), "reports": ("shop-files",)}
 
 
+@pytest.mark.parametrize("user", ["Shop_2", "thems"])
+def test_an_invalid_name_of_the_shops_s3_user_is_reported_where_it_was_written(tmp_path: Path, user: str) -> None:
+    with pytest.raises(UsageError) as caught:
+        load(tmp_path, shop={"uploads": {"user": user}})
+    (problem,) = caught.value.problems
+    assert f"shop.uploads.user: found '{user}', expected 3 to 63" in problem
+
+
 def test_a_bucket_can_be_replaced_by_one_of_another_name(tmp_path: Path) -> None:
     store = {"buckets": {"releases": None, "acme-releases": {}}}
     platform = load(tmp_path, store=store, shop={"release_bucket": "acme-releases"})

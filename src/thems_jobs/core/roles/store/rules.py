@@ -99,7 +99,9 @@ def validate(platform: Platform) -> list[ConfigError]:
     found += _get_flavour(platform).validate(platform)
     if cluster and (cluster.tier not in platform.tiers or platform.tiers[cluster.tier].role != "store"):
         found.append(ConfigError("store.cluster.tier", repr(cluster.tier), "a tier with role store"))
-    return found + (_validate_backend(store) + _validate_buckets(store) + _validate_users(store) if store else [])
+    if store is None:
+        return found
+    return found + _validate_backend(store) + _validate_buckets(store) + _validate_users(platform, store)
 
 
 def _validate_backend(store: Store) -> list[ConfigError]:
@@ -159,13 +161,15 @@ def _validate_buckets(store: Store) -> list[ConfigError]:
     return found
 
 
-def _validate_users(store: Store) -> list[ConfigError]:
-    found = list[ConfigError]()
+def _validate_users(platform: Platform, store: Store) -> list[ConfigError]:
+    """The shop's user is reported where a preset's platform file names it."""
+    found, uploads = list[ConfigError](), platform.shop.uploads if platform.shop else None
     for user, names in store.cluster.users.items() if store.cluster else ():
         path = f"store.cluster.users.{user}"
         if user in (JOBS_USER, BINLOG_USER) or not BUCKET.fullmatch(user):
             expected = f"3 to 63 lower-case letters, digits and dashes, and not {JOBS_USER} or {BINLOG_USER}"
-            found.append(ConfigError(path, repr(user), expected))
+            key = "shop.uploads.user" if uploads and uploads.user == user else path
+            found.append(ConfigError(key, repr(user), expected))
         found += [ConfigError(path, repr(name), "one of store.buckets") for name in names if name not in store.buckets]
     return found
 
