@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
-from urllib.parse import urljoin, urlsplit
+from urllib.parse import parse_qsl, urlencode, urljoin, urlsplit
 
 from tenacity import retry, retry_if_result, stop_after_attempt, wait_fixed
 
@@ -24,6 +24,8 @@ STEP_MS = 30_000.0
 NETWORK_IDLE_MS = 30_000.0  # for requests that a page makes after loading; half a page would be a visual difference
 UPLOADS = "/wp-content/uploads/"
 REFUSED = "net::ERR_CONNECTION_REFUSED"
+# These choose what WordPress runs at a path. Other parameters, such as versions and nonces, differ between releases.
+ROUTING_PARAMETERS = ("wc-ajax", "rest_route", "action", "add-to-cart", "post_type")
 SCREENSHOT_OPTIONS = {"type": "jpeg", "quality": 70, "full_page": True, "animations": "disabled"}
 # Selectors for WooCommerce's classic and block pages. Button labels are not used: they depend on the language.
 TO_CART, TO_VARIATIONS = ".add_to_cart_button:not(.product_type_variable)", "a.product_type_variable"
@@ -92,9 +94,12 @@ class BrowserSession:
     faults: set[str] = field(default_factory=set)
 
     def capture(self, path: str, twice: bool = False) -> PageCapture:
-        """Load a page and return its screenshot and faults. With `twice`, also capture a second load."""
+        """Load a page and return its screenshot and faults. With `twice`, also capture a second load.
+
+        If the page itself fails, even after a redirect, the fault starts with its path and query.
+        """
         self.faults.clear()
-        page = self._open(path)
+        page = self._open(path, name=urlsplit(path)._replace(scheme="", netloc="").geturl())
         try:
             capture = self._capture_page(page)
         finally:
@@ -109,8 +114,8 @@ class BrowserSession:
         self.faults.clear()
         page, failure = self._open("/"), "no product could be added to the cart"
         try:
-            self._add_to_cart(page)
-            failure = "the checkout form did not appear"
+            if self._add_to_cart(page):
+                failure = "the checkout form did not appear"
             for _ in range(PAGES_BETWEEN):
                 page.locator(f"{CHECKOUT}, {TO_CHECKOUT}").first.wait_for(state="attached")
                 if not page.locator(CHECKOUT).count():
@@ -124,16 +129,19 @@ class BrowserSession:
                 page.locator(BY_PAYU).first.check()
             failure = "the order was not confirmed"
             page.locator(TO_ORDER).first.click()
-            page.wait_for_url(ORDERED)
+            page.wait_for_url(ORDERED, wait_until="commit", timeout=STEP_MS)  # the capture awaits the rest
         except _errors():
-            self.faults.add(f"{NO_ORDER}: at {urlsplit(page.url).path}, {failure}")
+            self.faults.add(f"{NO_ORDER}: at {_shorten_url(page.url)}, {failure}")
         finally:
             capture = self._capture_page(page)
             page.close()
         return capture
 
-    def _add_to_cart(self, page: Page) -> None:
-        """Add a product, or the first variation of one. Await the response: block themes update the page first."""
+    def _add_to_cart(self, page: Page) -> bool:
+        """Add a product, or the first variation of one. Return whether the response was no error.
+
+        It is awaited because block themes update the page first.
+        """
         if not page.locator(f"{TO_CART}, {TO_VARIATIONS}").count():
             page.goto(urljoin(self.site, "/?post_type=product"))
         button = page.locator(TO_CART).first
@@ -142,8 +150,9 @@ class BrowserSession:
             for attribute in page.locator(".variations select").all():
                 attribute.select_option(index=1)
             button = page.locator(".single_add_to_cart_button:not(.disabled)").first
-        with page.expect_response(lambda reply: _is_adding(reply.request)):
+        with page.expect_response(lambda reply: _is_adding(reply.request)) as adding:
             button.click()
+        return adding.value.status < 400
 
     def list_cookies(self) -> list[str]:
         """Return the names of the visitor's cookies, including those that scripts have set."""
@@ -164,24 +173,23 @@ class BrowserSession:
         finally:
             page.close()
 
-    def _open(self, path: str) -> Page:
+    def _open(self, path: str, name: str = "") -> Page:
+        def record(request: Request, detail: str, failed: bool) -> None:
+            if failed:
+                is_page = name and request.is_navigation_request() and request.frame.parent_frame is None
+                self.faults.add(f"{name if is_page else _shorten_url(request.url)} {detail}")
+
         page = self.context.new_page()
         page.set_default_timeout(STEP_MS)
+        page.set_default_navigation_timeout(PAGE_MS)
         page.on("pageerror", lambda error: self.faults.add(f"{path}: {error}"))
-        page.on("response", lambda reply: self._record_fault(reply.url, f"returns {reply.status}", reply.status >= 400))
-        page.on(
-            "requestfailed",
-            lambda request: self._record_fault(request.url, "does not respond", request.failure == REFUSED),
-        )
+        page.on("response", lambda reply: record(reply.request, f"returns {reply.status}", reply.status >= 400))
+        page.on("requestfailed", lambda request: record(request, "does not respond", request.failure == REFUSED))
         try:
-            page.goto(urljoin(self.site, path), timeout=PAGE_MS)
+            page.goto(urljoin(self.site, path))
         except _errors() as error:
             self.faults.add(f"{path}: {_first_line(error)}")
         return page
-
-    def _record_fault(self, url: str, detail: str, failed: bool) -> None:
-        if failed:
-            self.faults.add(f"{urlsplit(url).path} {detail}")
 
     def _capture_page(self, page: Page) -> PageCapture:
         with suppress(_errors()):
@@ -190,7 +198,7 @@ class BrowserSession:
             picture = page.screenshot(**SCREENSHOT_OPTIONS)  # type: ignore[arg-type]
         except _errors() as error:
             picture = b""
-            self.faults.add(f"{urlsplit(page.url).path} cannot be captured: {_first_line(error)}")
+            self.faults.add(f"{_shorten_url(page.url)} cannot be captured: {_first_line(error)}")
         return PageCapture(picture, frozenset(self.faults))
 
 
@@ -257,6 +265,13 @@ def _fetch(route: Route, url: str, headers: dict[str, str]) -> APIResponse:
     """Repeat after a 409, as a customer would: WooCommerce 11.4 refuses a checkout that overlaps another request."""
     # Apache may close an idle connection just as it is reused.
     return route.fetch(url=url, headers=headers, max_redirects=0, max_retries=2, timeout=PAGE_MS)
+
+
+def _shorten_url(url: str) -> str:
+    """Return the path with its ROUTING_PARAMETERS, as in "/?wc-ajax=add_to_cart"."""
+    parts = urlsplit(url)
+    query = urlencode([one for one in parse_qsl(parts.query) if one[0] in ROUTING_PARAMETERS], safe="/")
+    return f"{parts.path}?{query}" if query else parts.path
 
 
 def _is_adding(request: Request) -> bool:

@@ -20,6 +20,7 @@ PAGES = {
                  <button name="thems" value="order">Order</button></form>""",
     "/red/": "<body style='background: red'>",
     "/broken/": "<script>missingFunction()</script><img src='/gone.png'>",
+    "/ajax/": "<script>fetch('/gone/?wc-ajax=add_to_cart&_wpnonce=1')</script><iframe src='/gone/?ver=2'></iframe>",
     "/old/": "", "/shy/": "", "/slow/": "",
     "/late/": "<body><script>fetch('/slow/').then(() => document.body.style.background = 'red')</script>",
     "/sale/": """<style>div { height: 300px }</style><div style="background: {colour}"></div>Hats""",
@@ -29,14 +30,14 @@ PAGES = {
 class Shop(BaseHTTPRequestHandler):
     """A hat shop that expects the headers of a load balancer."""
 
-    sells, was_asked = True, False
+    sells, has_cart, was_asked = True, True, False
     colours = cycle(["red", "lime", "blue", "black"])
 
     def do_GET(self) -> None:
         path = self.path.partition("?")[0]
         assert (self.headers["Host"], self.headers["X-Forwarded-Proto"]) == ("shop.example.com", "https")
-        if path == "/old/":
-            return self.lead_to("/cart/")
+        if path in ("/old/", "/moved/"):
+            return self.lead_to("/cart/" if path == "/old/" else "/gone/")
         if path == "/cut/" or (path == "/shy/" and not Shop.was_asked):
             Shop.was_asked = path == "/shy/"
             return self.connection.close()
@@ -50,6 +51,8 @@ class Shop(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         form = parse_qs(self.rfile.read(int(self.headers["Content-Length"])).decode())
+        if "add" in form and not self.has_cart:
+            return self.send_error(500)
         if "add" in form:
             return self.lead_to("/cart/", "cart=hat; path=/; secure")
         whole = (
@@ -87,6 +90,21 @@ def test_load_and_script_errors_are_faults_except_on_third_party_sites(visitor: 
     assert not visitor.capture("/shy/").faults, "a single dropped connection is not a fault"
 
 
+@pytest.mark.parametrize(
+    ("page", "failed"),
+    [
+        ("/ajax/", {"/gone/?wc-ajax=add_to_cart", "/gone/"}), ("/gone/?s=hat", {"/gone/?s=hat"}),
+        ("/moved/", {"/moved/"}), (f"{SITE}/gone/?s=hat", {"/gone/?s=hat"}),
+    ],
+)  # fmt: skip
+def test_a_fault_tells_a_page_from_the_requests_to_its_path(
+    visitor: browser.BrowserSession, page: str, failed: set[str]
+) -> None:
+    """WooCommerce sends its AJAX requests to the front page's path. A known fault of one must hide none of another."""
+    faults = visitor.capture(page).faults
+    assert {fault for fault in faults if "returns" in fault} == {f"{name} returns 404" for name in failed}
+
+
 def test_a_redirect_is_followed(visitor: browser.BrowserSession) -> None:
     old, cart, red = (visitor.capture(path) for path in ("/old/", "/cart/", "/red/"))
     assert visitor.compute_diff_ratio(old, cart) == 0
@@ -113,3 +131,15 @@ def test_an_order_is_placed_or_a_fault_says_where_it_failed(
     monkeypatch.setattr(browser, "STEP_MS", 10_000.0)  # the steps before the failing one must finish in time
     (fault,) = (fault for fault in visitor.place_order().faults if "order" in fault)
     assert fault.startswith("the test order failed: at /cart/")
+    monkeypatch.setattr(Shop, "has_cart", False)
+    assert "the test order failed: at /, no product could be added to the cart" in visitor.place_order().faults
+
+
+def test_a_page_of_the_order_may_load_for_longer_than_a_step(
+    visitor: browser.BrowserSession, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As WooCommerce's block cart does, with its many scripts, on a busy control node."""
+    monkeypatch.setitem(PAGES, "/checkout/", f"{PAGES['/cart/']}<img src='/slow/'>")
+    monkeypatch.setitem(PAGES, "/cart/", "<a class='checkout-button' href='/checkout/'>Go on</a><img src='/slow/'>")
+    monkeypatch.setattr(browser, "STEP_MS", 6_000.0)
+    assert not [fault for fault in visitor.place_order().faults if browser.NO_ORDER in fault]
