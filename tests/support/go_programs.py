@@ -41,8 +41,7 @@ def built(source: str) -> Path:
             places = {"GOBIN": str(FOLDER), "GOPATH": str(FOLDER / "path"), "GOMODCACHE": str(FOLDER / "modules")}
             command = [go, "install", "-modcacherw", source]
             done = subprocess.run(command, env=os.environ | places, capture_output=True, timeout=BUILD_TIMEOUT_S)
-            if done.returncode:
-                pytest.skip(f"{program.name} cannot be built here: {done.stderr.decode()[-300:]}")
+            assert done.returncode == 0, f"{source} cannot be built: {done.stderr.decode()[-300:]}"
     return program
 
 
@@ -52,6 +51,6 @@ def fetch_pinned(binary: Binary) -> Path:
     try:
         return Binaries().fetch(binary)
     except BinaryUnavailable as error:
-        if not error.detail.startswith("Go failed") and shutil.which("go"):
+        if shutil.which("go"):
             raise
         pytest.skip(f"not run: {error}")

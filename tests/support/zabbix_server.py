@@ -239,7 +239,7 @@ def _prepared() -> Path:
                 _unpack(new)
                 _fill(new)
             except subprocess.CalledProcessError as error:
-                pytest.skip(f"Zabbix cannot be installed here: {(error.stderr or b'')[-300:].decode()}")
+                pytest.fail(f"Zabbix cannot be installed: {(error.stderr or b'')[-300:].decode()}")
             new.rename(ready)
     return ready
 
