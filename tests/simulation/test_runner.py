@@ -2,7 +2,9 @@
 
 import random
 from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import Future
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
@@ -10,7 +12,7 @@ from tests.simulation.clock import VirtualClock
 from tests.simulation.schedules import make_platform
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.job import Job, RefreshScope, StepResult
-from thems_jobs.core.outcome import ExitCode, Outcome
+from thems_jobs.core.outcome import ExitCode, Outcome, StepRun
 from thems_jobs.core.plan import Action, Change, Plan, Refusal, Step, Wait
 from thems_jobs.core.record import Record
 from thems_jobs.errors import StepFailed, ThemsError, Transient
@@ -18,13 +20,13 @@ from thems_jobs.run.runner import Options, run
 
 HELD_UP = Step(Action.ADD_BACKEND, "shop-web-3")
 BALANCER = Step(Action.CONVERGE, "shop-balancer-1")
+OPTIONS = Options("command", "anna", lambda _plan, _facts: True, "token")
+
+Perform = Callable[[Sequence[Step]], Mapping[str, StepResult]]
 
 
-def run_job(
-    plan: Callable[[Facts], Plan], perform: Callable[[Sequence[Step]], Mapping[str, StepResult]], seed: int = 1
-) -> Outcome:
-    """Run a minimal job whose only facts are the time and the record."""
-    clock = VirtualClock(random.Random(seed))
+def build_job(clock: VirtualClock, plan: Callable[[Facts], Plan], perform: Perform) -> Job:
+    """Return a minimal job whose only facts are the time and the record."""
     facts = [Facts(clock.now(), Record())]
 
     def change_record(change: object) -> Record:
@@ -36,8 +38,12 @@ def run_job(
         return replace(facts[0], at=clock.now())
 
     platform = make_platform(random.Random(1))
-    job = Job("made up", platform, observe, plan, lambda steps, _facts: perform(steps), change_record, lambda: None)
-    return run(job, clock, Options("command", "anna", lambda _plan, _facts: True, "token"), lambda _step: None)
+    return Job("made up", platform, observe, plan, lambda steps, _facts: perform(steps), change_record, lambda: None)
+
+
+def run_job(plan: Callable[[Facts], Plan], perform: Perform, seed: int = 1) -> Outcome:
+    clock = VirtualClock(random.Random(seed))
+    return run(build_job(clock, plan, perform), clock, OPTIONS, lambda _step: None)
 
 
 def run_plans(first: Plan, then: Plan, errors: Mapping[str, ThemsError]) -> tuple[Outcome, int]:
@@ -54,6 +60,32 @@ def run_plans(first: Plan, then: Plan, errors: Mapping[str, ThemsError]) -> tupl
         return {step.key: StepResult(errors.get(step.key)) for step in steps}
 
     return run_job(plan, perform), len(planned)
+
+
+class SlowClock(VirtualClock):
+    """Each step takes two minutes."""
+
+    def submit(self, call: Callable[[], Any]) -> "Future[Any]":
+        future: Future[Any] = Future()
+        self.later(120, lambda: future.set_result(call()))
+        return future
+
+
+def test_a_long_step_s_progress_is_shown_while_it_runs() -> None:
+    clock, step = SlowClock(random.Random(1)), Step(Action.TEST_RELEASE, "shop-web-3")
+    shown, plans = list[StepRun](), [Plan((step,), changes=(Change("create", step.target, "", ""),))]
+
+    def perform(_steps: Sequence[Step]) -> Mapping[str, StepResult]:
+        plans.append(Plan())
+        return {step.key: StepResult()}
+
+    job = build_job(clock, lambda _facts: plans[-1], perform)
+    clock.later(30, lambda: job.progress.update({step.target: "restoring the backup"}))
+    clock.later(60, lambda: job.progress.update({step.target: "testing the new release"}))
+    assert run(job, clock, OPTIONS, shown.append).exit is ExitCode.OK
+    assert [(one.outcome, one.detail) for one in shown] == [
+        ("running", ""), ("running", "restoring the backup"), ("running", "testing the new release"), ("ok", ""),
+    ]  # fmt: skip
 
 
 def test_vms_that_boot_at_almost_the_same_time_are_configured_by_one_playbook() -> None:

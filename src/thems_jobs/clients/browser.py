@@ -106,10 +106,10 @@ class BrowserSession:
             page.close()
         return replace(capture, again=self.capture(path).picture) if twice else capture
 
-    def place_order(self, by_payu: bool = False) -> PageCapture:
+    def place_order(self, by_payu: bool = False, retries: bool = False) -> PageCapture:
         """Add a product to the cart and check out, optionally with PayU. Return the last page.
 
-        If checkout fails, a fault that starts with NO_ORDER says where.
+        If checkout fails, a fault that starts with NO_ORDER says where. With `retries`, a new visitor tries once more.
         """
         self.faults.clear()
         page, failure = self._open("/"), "no product could be added to the cart"
@@ -135,6 +135,9 @@ class BrowserSession:
         finally:
             capture = self._capture_page(page)
             page.close()
+        if retries and any(fault.startswith(NO_ORDER) for fault in capture.faults):
+            self.clear_cookies()
+            return self.place_order(by_payu)
         return capture
 
     def _add_to_cart(self, page: Page) -> bool:

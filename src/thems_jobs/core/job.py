@@ -56,6 +56,7 @@ class Job:
     `perform` takes a batch of steps and returns each result by step key; it raises only for bugs.
     `cancel` makes long-running steps end soon.
     `check_shop` returns what customers cannot do ("cannot buy: REASON"), "" if they can buy, None if no shop is open.
+    `progress` receives, by target, what a long step is doing now. The runner takes each text out and shows it.
     A job that `is_read_only` never waits for the lock: its closed gates are its result.
     """
 
@@ -68,3 +69,4 @@ class Job:
     cancel: Callable[[], None]
     check_shop: Callable[[Facts], str | None] = lambda _facts: None
     is_read_only: bool = False
+    progress: dict[str, str] = field(default_factory=dict)

@@ -13,6 +13,7 @@ from thems_jobs.clients.wordpress_org import WordPressOrg
 from thems_jobs.config.site_file import get_lock_path, read_lock, read_manifest
 from thems_jobs.core import times
 from thems_jobs.core.facts import Facts
+from thems_jobs.core.humanize import format_count
 from thems_jobs.core.job import Job, RefreshScope, StepResult
 from thems_jobs.core.monitoring.shop import build_check_settings
 from thems_jobs.core.plan import Action, Plan, Refusal, Step
@@ -265,6 +266,7 @@ def _test_release(platform: Platform, parameters: Parameters, clients: Clients, 
         return done
 
     def breaks(taken: Sequence[str]) -> bool:
+        environment.report_progress(f"bisecting, with {len(taken)} of {format_count(len(suspects), 'update')}")
         with SiteFiles(shop).lock_folder():
             release = builder.build_release(select_updates(old, new, taken))
         return is_release_broken(environment, release)

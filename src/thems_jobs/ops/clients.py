@@ -69,6 +69,7 @@ class Clients:
     binaries: Binaries | None = None  # None if the VMs are simulated
     shop_check: Callable[[Mapping[str, Any]], str] | None = None  # the synthetic check; None if the VMs are simulated
     shop_key_file: str = ""  # secret constants are found relative to it, if their directory has moved
+    progress: dict[str, str] = field(default_factory=dict)  # see Job.progress
 
     @property
     def releases(self) -> WebReleases:
@@ -146,7 +147,7 @@ def build_job(
 
     return Job(
         name, platform, observe_job, plan_job, partial(perform, platform, clients), clients.proxmox.change_record,
-        clients.cancel, partial(check_shop, platform, clients, payments=True),
+        clients.cancel, partial(check_shop, platform, clients, payments=True), progress=clients.progress,
     )  # fmt: skip
 
 

@@ -124,7 +124,7 @@ class LiveProgress:
             late = "yellow" if past > 2 * run.expected_s + LATE_S else ""
             spin = self._spinner.render(now)
             mark = spin if isinstance(spin, Text) else Text("-")
-            if run.action == Action.AWAIT_TURN:  # no bar: the duration is unknown
+            if run.action == Action.AWAIT_TURN or (run.detail and not run.action.startswith("await-")):
                 return [Text(took), Text("  "), mark, make_text(f" {about.doing}: {run.detail}")]
             if run.action == Action.AWAIT_SOAK:
                 return [Text(took), Text("  "), mark, make_text(f" {run.detail}")]

@@ -148,6 +148,12 @@ class Run:
             self.on_step(self.runs[step.key])
         return True
 
+    def show_progress(self) -> None:
+        """Show what the running steps have reported since the last call."""
+        for run in self.runs.values():
+            if text := self.job.progress.pop(run.target, ""):
+                self.on_step(replace(run, detail=text))
+
     def collect_finished(self) -> list[tuple[Step, StepResult]]:
         """Record the steps that have ended since the last call, and return them with their results."""
         results = []

@@ -188,6 +188,7 @@ def _reconcile(state: Run, approved: Approval, facts: Facts) -> RunResult:
             if state.has_begun or not (state.options.any_plan or plan.digest == approved.digest):
                 return _unapproved_result(state, approved, plan)
             approved = _reapprove(state, plan, facts)
+        state.show_progress()
         state.end_waits(plan)
         state.renew_lease()
         if state.clock.is_stopping():

@@ -135,6 +135,20 @@ def test_an_order_is_placed_or_a_fault_says_where_it_failed(
     assert "the test order failed: at /, no product could be added to the cart" in visitor.place_order().faults
 
 
+def test_a_failed_order_is_retried_once(visitor: browser.BrowserSession, monkeypatch: pytest.MonkeyPatch) -> None:
+    """One failure with the current release would turn a broken checkout of the new one into a warning."""
+
+    def has_failed(*sales: bool) -> bool:
+        left = iter(sales)
+        monkeypatch.setattr(Shop, "sells", property(lambda _: next(left)))
+        faults = visitor.place_order(retries=True).faults
+        assert not list(left)
+        return any(fault.startswith(browser.NO_ORDER) for fault in faults)
+
+    monkeypatch.setattr(browser, "STEP_MS", 10_000.0)
+    assert [has_failed(True), has_failed(False, True), has_failed(False, False)] == [False, False, True]
+
+
 def test_a_page_of_the_order_may_load_for_longer_than_a_step(
     visitor: browser.BrowserSession, monkeypatch: pytest.MonkeyPatch
 ) -> None:

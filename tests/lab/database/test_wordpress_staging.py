@@ -3,6 +3,7 @@
 The staging test also pays an order through the fake PayU.
 """
 
+import re
 import subprocess
 from pathlib import Path
 
@@ -52,6 +53,7 @@ def test_the_version_that_breaks_the_shop_is_blocked_and_the_other_is_deployed(
         publish(tmp_path, "bags", "2.0")
         run = shop.run("wordpress-update", "--yes", exit_code=6)
         assert "missingFunction is not defined" in run.said
+        assert re.search(r"still running: .* test-release \(.*: bisecting, with . of 2 updates\)", run.said)
         assert "The cause is hats 2.0, which is now blocked" in run.said
         assert releases(shop) == before
         run = shop.run("wordpress-update", "--yes")

@@ -181,6 +181,13 @@ def test_live_progress_has_one_line_per_vm_and_fits_the_screen() -> None:
         assert lines[-1].startswith(f"{len(runs) - 8} of {len(runs)} steps")
 
 
+def test_live_progress_says_what_a_long_step_is_doing() -> None:
+    run = replace(sample_outcomes.done(1).steps[0], action=Action.TEST_RELEASE, ended_at=None, outcome="running")
+    board = LiveProgress(Console(file=io.StringIO()), 1, 76)
+    board.on_step(replace(run, started_at=time.time(), detail="restoring the latest backup"))
+    assert f"{run.action.about.doing}: restoring the latest backup" in printed(board, 80)
+
+
 def test_every_action_s_progress_text_fits_its_column() -> None:
     assert all(0 < len(action.about.doing) < TEXT_WIDTH for action in Action)
 

@@ -13,6 +13,7 @@ NO_ORDER = "The copy did not complete {}: {}. See the report's screenshots, and 
 
 def compare_shops(staging: StagingEnvironment, release: str, old_url: str, accept_visual_changes: bool) -> StepResult:
     """Serve a release with the latest backup, and compare it with the old shop. Raise StepFailed if it cannot start."""
+    staging.report_progress("restoring the copy's backup")
     staging.start_database()
     try:
         staging.serve(release)
@@ -21,7 +22,9 @@ def compare_shops(staging: StagingEnvironment, release: str, old_url: str, accep
         raise
     if not browser.is_installed():
         return StepResult(warnings=(release_test.NO_BROWSER,))
+    staging.report_progress("loading the old shop's pages")
     before = _capture_old_pages(staging, old_url)
+    staging.report_progress("testing the copy")
     with staging.open_browser() as session:
         assert session  # noqa: S101 - Chromium is installed
         after = staging.capture_pages(session)

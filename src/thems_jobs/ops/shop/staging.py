@@ -92,6 +92,10 @@ class StagingEnvironment(StagingCopy):
     before: Pages = field(default_factory=dict)  # captured with the current release
     bypass_cookies: tuple[str, ...] = ()  # that the last visitor had before the test order
 
+    def report_progress(self, activity: str) -> None:
+        """Show which part of the test is running."""
+        self.clients.progress[self.web.name] = activity
+
     def inspect(self) -> Inspection:
         """Return the refused writes and uncached pages of the release that is being served."""
         releases = self.clients.releases
@@ -113,15 +117,20 @@ class StagingEnvironment(StagingCopy):
         ) as session:
             yield session
 
-    def capture_pages(self, session: BrowserSession | None, twice: bool = False) -> Pages:
-        """Capture the smoke test pages, optionally `twice`, and place a test order. Return {} without a browser."""
+    def capture_pages(self, session: BrowserSession | None, is_baseline: bool = False) -> Pages:
+        """Capture the smoke test pages and place a test order. Return {} without a browser.
+
+        A baseline loads each page twice, to detect dynamic content. It retries a failed order, because that failure
+        would excuse the new release's.
+        """
         if session is None:
             return {}
         session.clear_cookies()
-        pages = {page: session.capture(page, twice) for page in self.site.smoke_test_pages}
+        pages = {page: session.capture(page, twice=is_baseline) for page in self.site.smoke_test_pages}
         self.bypass_cookies = tuple(filter(is_bypass_cookie, session.list_cookies()))
-        pages[CHECKOUT] = session.place_order()
-        return {**pages, PAYMENT: session.place_order(by_payu=True)} if PAYU in self.site.plugins else pages
+        for name in (CHECKOUT, PAYMENT) if PAYU in self.site.plugins else (CHECKOUT,):
+            pages[name] = session.place_order(by_payu=name == PAYMENT, retries=is_baseline)
+        return pages
 
     def compare(self, session: BrowserSession | None, after: Pages) -> tuple[ScreenshotPair, ...]:
         """Compare the pages with those of the current release, and save the screenshots with the report."""
@@ -145,7 +154,9 @@ def run_staging_test(staging: StagingEnvironment, current: str, new: str, accept
     Faults that the current release has too do not stop it. Refused writes, uncached pages and a failed order are
     warnings.
     """
+    staging.report_progress("restoring the latest backup")
     staging.start_database()
+    staging.report_progress("testing the current release")
     with staging.open_browser() as session:
         try:
             staging.serve(current)
@@ -154,8 +165,9 @@ def run_staging_test(staging: StagingEnvironment, current: str, new: str, accept
                 error.subject, f"the current release does not work with the latest backup: {error.detail}",
                 "Find the cause first. To verify the backup: thems-jobs restore-test", "staging-baseline-failed",
             ) from error  # fmt: skip
-        staging.before = staging.capture_pages(session, twice=True)  # twice, to detect dynamic content
+        staging.before = staging.capture_pages(session, is_baseline=True)
         old, cookies = staging.inspect(), staging.bypass_cookies
+        staging.report_progress("testing the new release")
         try:
             locks_s = float(staging.serve(new)["locked_s"])
         except StepFailed as error:
