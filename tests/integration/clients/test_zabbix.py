@@ -3,6 +3,7 @@
 import tempfile
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
 from http.client import HTTPConnection
@@ -16,11 +17,12 @@ from thems_jobs.clients.zabbix import Zabbix
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.facts import Phase
 from thems_jobs.core.monitoring import dashboard, templates
-from thems_jobs.core.monitoring.hosts import Changes, Vm, compare
+from thems_jobs.core.monitoring.hosts import Changes, Vm
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.zabbix import Telegram, ZabbixConfig
 from thems_jobs.errors import StepFailed, Unreachable
 from thems_jobs.jobs.doctor.zabbix import check_account
+from thems_jobs.ops.monitoring.zabbix import reconcile_hosts
 
 pytestmark = pytest.mark.timeout(600)  # Zabbix is set up first
 KEY = "a random secret"
@@ -56,10 +58,7 @@ def platform() -> Platform:
 
 
 def sync_hosts(platform: Platform, zabbix: Zabbix, *vms: Vm) -> Changes:
-    changes = compare(platform, vms, zabbix.list_hosts(platform.name, [vm.name for vm in vms]), KEY)
-    if changes:
-        zabbix.apply_changes(platform.name, changes)
-    return changes
+    return reconcile_hosts(platform, zabbix, vms, KEY)
 
 
 def test_hosts_follow_the_vms(platform: Platform, zabbix: Zabbix, server: Server) -> None:
@@ -98,6 +97,25 @@ def test_each_kind_of_vm_has_its_own_metrics(
     expected = [(templates.HAPROXY_PORT, port)] if "haproxy.uptime" in metrics else []
     assert [(macro["macro"], macro["value"]) for macro in host["macros"]] == expected
     assert {*metrics, "system.cpu.util", "thems.health"} <= {item["key_"] for item in host["items"]}
+
+
+def test_simultaneous_runs_leave_one_host_for_each_vm(platform: Platform, zabbix: Zabbix, server: Server) -> None:
+    """A second host gets no values, and would ring until its VM is replaced."""
+    vm = replace(BALANCER, name="shop-balancer-2")
+    for vms in ([vm], []):
+        with ThreadPoolExecutor() as threads:
+            for sync in [threads.submit(sync_hosts, platform, zabbix, *vms) for _ in range(2)]:
+                sync.result()
+        assert len(server.ask("host.get", filter={"host": vm.name}, output=["host"])) == len(vms)
+
+
+def test_a_change_that_zabbix_keeps_refusing_is_an_error(platform: Platform, zabbix: Zabbix, server: Server) -> None:
+    vm = replace(BALANCER, name="shop-balancer-2")
+    (group,) = server.ask("hostgroup.create", name="hidden from the account")["groupids"]
+    hidden = server.ask("host.create", host=vm.name, groups=[{"groupid": group}])["hostids"]
+    with pytest.raises(StepFailed, match="already exists"):
+        sync_hosts(platform, zabbix, vm)
+    server.ask("host.delete", *hidden)
 
 
 def test_a_host_from_an_earlier_version_is_updated_in_place(platform: Platform, zabbix: Zabbix, server: Server) -> None:

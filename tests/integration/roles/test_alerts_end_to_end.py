@@ -5,6 +5,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from functools import partial
@@ -25,12 +26,12 @@ from thems_jobs import resources
 from thems_jobs.clients.zabbix import Zabbix
 from thems_jobs.core.monitoring import templates, triggers
 from thems_jobs.core.monitoring.findings import ExtraStatus, list_findings
-from thems_jobs.core.monitoring.hosts import Changes, DesiredHost
+from thems_jobs.core.monitoring.hosts import Changes, DesiredHost, compare
 from thems_jobs.core.monitoring.problems import MAX_TEST_S, TEST, Finding, Problem, Unchecked, format_resolution
 from thems_jobs.core.monitoring.shop import ALERTS, METRICS
 from thems_jobs.core.roles.database.archive import ArchiveFacts, ArchiveStatus, Window
 from thems_jobs.jobs.zabbix_sync import report_findings
-from thems_jobs.ops.monitoring.zabbix import sync_templates
+from thems_jobs.ops.monitoring.zabbix import reconcile_hosts, sync_templates
 from thems_vm.monitoring import shop_check
 
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(900)]
@@ -191,6 +192,20 @@ def test_a_binlog_gap_and_forgotten_maintenance_mode_ring_and_resolve(site: Site
     report(0, ExtraStatus())
     site.watch.reads("✅ Resolved: Binlog archive lags or has a gap")
     site.watch.reads("✅ Resolved: Maintenance mode left on")
+
+
+def test_a_host_that_was_created_twice_gets_values_once_it_is_repaired(site: Site) -> None:
+    """The server finds a host by its name. If that host is deleted, it does not find the other."""
+    platform, beat = replace(PLATFORM, name="twice"), [(triggers.HEARTBEAT_KEY, "1")]
+    reconcile_hosts(platform, site.client, [], "")
+    site.client.call("host.delete", [host.id for host in site.client.list_hosts("twice", [])])  # its group stays
+    with ThreadPoolExecutor() as threads:
+        list(threads.map(site.client.apply_changes, ["twice"] * 2, [compare(platform, [], [], "")] * 2))
+    eventually(lambda: not site.client.push("twice", beat), "the server does not know the host", 60)
+    assert str(reconcile_hosts(platform, site.client, [], "")) == "removed: twice"
+    time.sleep(4)
+    assert site.client.push("twice", beat) == []
+    site.client.call("host.delete", [host.id for host in site.client.list_hosts("twice", [])])
 
 
 @pytest.fixture

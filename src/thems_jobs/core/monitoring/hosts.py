@@ -106,8 +106,11 @@ def compare(
     A host is removed only when its VM no longer exists, or is stopped and out of service. `hosts` must contain this
     platform's hosts and all other hosts that have the name of one of its VMs. The VMs named in `unchanged` may still
     have the PSK of an earlier `key`, so their hosts stay as they are.
+
+    Of hosts with one name, only the newest gets the agent's values, so the others are removed. Simultaneous runs
+    create them: findings/zabbix-creates-a-host-twice.sh.
     """
-    hosts = list(hosts)
+    hosts = sorted(hosts, key=lambda host: int(host.id))
     should = {host.name: host for host in list_desired_hosts(platform, vms, key)}
     foreign = {host.name for host in hosts if host.platform != platform.name}
     own = {host.name: host for host in hosts if host.platform == platform.name}
@@ -115,6 +118,8 @@ def compare(
     # Proxmox lists a VM as running for up to ten seconds after it has stopped.
     running = (vm for vm in vms if (vm.runs and vm.phase not in SWITCHED_OFF) or not vm.name)
     there = set(chain.from_iterable((vm.name, vm.vmid) for vm in running))
+    gone = [host for name, host in own.items() if name not in should and not {name, host.vmid} & there]
+    duplicates = [host for host in hosts if host.platform == platform.name and host is not own[host.name]]
     return Changes(
         tuple(host for name, host in should.items() if name not in own and name not in foreign),
         {
@@ -123,6 +128,6 @@ def compare(
             if name in own and not (name in unchanged and own[name].vmid == host.vmid)
             if (own[name].digest, own[name].address) != (host.digest, host.address)
         },
-        tuple(host for name, host in own.items() if name not in should and not {name, host.vmid} & there),
+        (*gone, *duplicates),
         tuple(sorted(foreign & should.keys())),
     )

@@ -1,7 +1,7 @@
 """Access to Zabbix during runs. A run continues if Zabbix is down; the next sync catches up."""
 
 import logging
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from functools import partial
 from http.client import HTTPConnection, HTTPSConnection
@@ -28,6 +28,7 @@ log = logging.getLogger(__name__)
 
 TIMEOUT_S = 60.0  # importing all templates is slow
 PASSWORD_LENGTH = 20
+HOST_ATTEMPTS = 3
 
 
 def open_zabbix(platform: Platform, clients: Clients) -> Zabbix:
@@ -91,17 +92,38 @@ def sync_hosts(platform: Platform, clients: Clients, zabbix: Zabbix, unchanged: 
     `unchanged` names the VMs that have old secrets: with a new PSK, Zabbix would reject their agents.
     """
     sync_templates(zabbix, platform.zabbix.runbook_url if platform.zabbix else "")
-    vms = _vms(platform, clients)
-    hosts = zabbix.list_hosts(platform.name, [vm.name for vm in vms if vm.name])
-    changes = compare(platform, vms, hosts, read_master_key(platform), unchanged)
-    if changes:
-        zabbix.apply_changes(platform.name, changes)
+    changes = reconcile_hosts(platform, zabbix, _vms(platform, clients), read_master_key(platform), unchanged)
     zabbix.delete_expired_maintenances(platform.name, clients.clock.now())
     try:
         sync_dashboard(platform, zabbix)
     except StepFailed as error:  # alerts must not depend on it: an existing server's token may lack the permission
         log.warning("The shop's dashboard was not updated: %s", error)
     return changes
+
+
+def reconcile_hosts(
+    platform: Platform, zabbix: Zabbix, vms: Sequence[Vm], key: str, unchanged: Collection[str] = ()
+) -> Changes:
+    """Apply the result of `compare` until it is empty, and return its first one. Raise ThemsError on failure.
+
+    A job and zabbix-sync may make the same change at once. Then Zabbix refuses one, or creates a host twice.
+    """
+
+    def find_changes() -> Changes:
+        hosts = zabbix.list_hosts(platform.name, [vm.name for vm in vms if vm.name])
+        return compare(platform, vms, hosts, key, unchanged)
+
+    first = changes = find_changes()
+    for attempt in range(1, HOST_ATTEMPTS + 1):
+        if not changes:
+            break
+        try:
+            zabbix.apply_changes(platform.name, changes)
+        except StepFailed:
+            if attempt == HOST_ATTEMPTS:
+                raise
+        changes = find_changes()
+    return first
 
 
 def sync_dashboard(platform: Platform, zabbix: Zabbix) -> str:

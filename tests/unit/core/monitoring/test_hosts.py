@@ -1,6 +1,7 @@
 """Syncing Zabbix hosts with the cluster's VMs: one comparison corrects any drift."""
 
 from dataclasses import replace
+from itertools import count
 
 import pytest
 
@@ -10,7 +11,7 @@ from thems_jobs.core.facts import Phase
 from thems_jobs.core.monitoring.hosts import Changes, Host, Vm, compare, list_desired_hosts
 from thems_jobs.core.schema.platform import Platform
 
-KEY = "a long random text"
+KEY, IDS = "a long random text", map(str, count(10001))
 WEB, OTHER = Vm(1101, "shop-web-1", Phase.SERVING, True), Vm(1102, "shop-web-2", Phase.SERVING, True)
 
 
@@ -24,7 +25,7 @@ def after(platform: Platform, vms: list[Vm], hosts: list[Host]) -> list[Host]:
     changes = compare(platform, vms, hosts, KEY)
     made = {host.name: host for host in (*changes.create, *changes.change.values())}
     gone = {host.name for host in changes.remove}
-    new = [Host(f"new-{n}", w.name, platform.name, w.digest, w.vmid, w.address) for n, w in enumerate(made.values())]
+    new = [Host(next(IDS), one.name, platform.name, one.digest, one.vmid, one.address) for one in made.values()]
     return [host for host in hosts if host.name not in made.keys() | gone] + new
 
 
@@ -54,6 +55,13 @@ def test_serving_vms_are_added_once(platform: Platform) -> None:
 def test_a_host_is_removed_when_its_vm_is_gone_and_never_before(platform: Platform, vms: list[Vm], stays: bool) -> None:
     hosts = after(platform, vms, after(platform, [WEB], []))
     assert ("shop-web-1" in names(hosts)) is stays
+
+
+@pytest.mark.parametrize(("vms", "removed"), [([WEB], ["9999"]), ([], ["10000", "9999"])])
+def test_of_two_hosts_with_one_name_the_newer_stays(platform: Platform, vms: list[Vm], removed: list[str]) -> None:
+    shop, web = after(platform, [WEB], [])
+    changes = compare(platform, vms, [shop, replace(web, id="10000"), replace(web, id="9999")], KEY)
+    assert ([host.id for host in changes.remove], changes.create, changes.change) == (removed, (), {})
 
 
 def test_after_a_rollback_the_previous_vm_is_monitored_again(platform: Platform) -> None:
