@@ -9,6 +9,7 @@ import itertools
 import json
 import os
 import time
+from collections import Counter
 from contextlib import contextmanager
 from http.client import HTTPException
 from typing import TYPE_CHECKING, Any, Literal
@@ -28,6 +29,7 @@ AGENT_PORT, AGENT = 10050, 1
 BY_PSK, OPEN = 2, 1  # values of tls_connect and tls_accept
 CLOSE, COMMENT = 1, 4  # actions of event.acknowledge
 TIER, VMID = "tier", "vmid"
+OLDEST_FIRST = {"sortfield": "hostid"}
 SET_UP_GROUPS = (
     "Have a Super admin create the groups and grant access: docs/how-to/monitoring.md#existing-zabbix-server"
 )
@@ -84,6 +86,7 @@ class Zabbix:
     def list_hosts(self, platform: str, names: Sequence[str]) -> list[Host]:
         """Return the platform's hosts, and any other hosts that have one of these names."""
         params = {"output": ["host"], "selectTags": ["tag", "value"], "selectInterfaces": ["ip"]}
+        params["selectParentTemplates"] = ["host"]
         hosts = dict[str, Host]()
         for wanted in (
             {"tags": [{"tag": OWNER_TAG, "value": platform, "operator": 1}]},
@@ -145,9 +148,9 @@ class Zabbix:
         return found
 
     def _templates(self, names: set[str]) -> dict[str, str]:
-        params = {"output": ["host"], "filter": {"host": sorted(names)}}
+        params = {"output": ["host"], "filter": {"host": sorted(names)}, **OLDEST_FIRST}
         known = self._get_rows("template.get", params, "host", "templateid")
-        found = {template["host"]: template["templateid"] for template in known}
+        found = {template["host"]: template["templateid"] for template in reversed(known)}  # an import fills the oldest
         if missing := sorted(names - found.keys()):
             raise StepFailed(self.name, f"it has no template {', '.join(missing)}.")
         return found
@@ -155,10 +158,11 @@ class Zabbix:
     # Templates and values
 
     def fetch_template_versions(self, names: Collection[str]) -> dict[str, str]:
-        """Return the vendor version of each of these templates that exists, by name."""
+        """Return the vendor version of each of these templates that exists, by name; "" if it exists twice."""
         params = {"output": ["host", "vendor_version"], "filter": {"host": list(names)}}
         known = self._get_rows("template.get", params, "host", "vendor_version")
-        return {template["host"]: template["vendor_version"] for template in known}
+        counts = Counter(template["host"] for template in known)
+        return {one["host"]: one["vendor_version"] if counts[one["host"]] == 1 else "" for one in known}
 
     def import_templates(self, document: Mapping[str, Any]) -> None:
         """Import templates from a Zabbix export document, deleting items and triggers that it omits.
@@ -172,7 +176,10 @@ class Zabbix:
         self.call("configuration.import", {"format": "json", "rules": rules, "source": json.dumps(document)})
 
     def _link_templates(self, templates: Sequence[Mapping[str, Any]]) -> None:
-        """Give the templates of an export document their groups and linked templates. Create those that are missing."""
+        """Give the templates of an export document their groups and linked templates.
+
+        Create those that are missing. Delete the duplicates that simultaneous runs have created.
+        """
         groups = self._ensure_groups("template", {group["name"] for one in templates for group in one["groups"]})
         stock = self._templates({linked["name"] for one in templates for linked in one["templates"]})
         for one in templates:
@@ -182,7 +189,10 @@ class Zabbix:
                 "templates": [{"templateid": stock[linked["name"]]} for linked in one["templates"]],
             }
             identity = {"uuid": one["uuid"]}
-            if known := self._get_rows("template.get", {"output": ["templateid"], "filter": identity}, "templateid"):
+            params = {"output": ["templateid"], "filter": identity, **OLDEST_FIRST}
+            if known := self._get_rows("template.get", params, "templateid"):
+                if duplicates := [row["templateid"] for row in known[1:]]:
+                    self.call("template.delete", duplicates)
                 self.call("template.update", {**settings, **known[0]})
             else:
                 self.call("template.create", {**settings, **identity})
@@ -299,7 +309,8 @@ def _host(found: Mapping[str, Any]) -> Host:
     address = next((interface["ip"] for interface in found["interfaces"]), "")
     vmid = int(number) if number.isdigit() else 0
     hostid, name = expect(found["hostid"], str), expect(found["host"], str)
-    return Host(hostid, name, tags.get(OWNER_TAG, ""), tags.get(DIGEST_TAG, ""), vmid, address)
+    templates = tuple(template["host"] for template in found["parentTemplates"])
+    return Host(hostid, name, tags.get(OWNER_TAG, ""), tags.get(DIGEST_TAG, ""), vmid, address, templates)
 
 
 def _interface(host: DesiredHost) -> dict[str, Any]:

@@ -114,6 +114,7 @@ def connect_zabbix(service: Service) -> Zabbix:
 
 
 HOST = {"hostid": "1", "host": "a", "tags": [{"tag": "vmid", "value": "7"}], "interfaces": [{"ip": "192.0.2.1"}]}
+HOST["parentTemplates"] = [{"host": "b"}]
 PLUGIN = {"version": "2.0", "download_link": "https://example.org/2.zip", "versions": {"1.0": "https://example.org/1"}}
 SERVICES: list[tuple[str, object, Callable[[Service], object]]] = [
     ("host.get", {"result": [HOST]}, lambda s: connect_zabbix(s).list_hosts("shop", ["a"])),

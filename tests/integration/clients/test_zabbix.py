@@ -22,7 +22,7 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.zabbix import Telegram, ZabbixConfig
 from thems_jobs.errors import StepFailed, Unreachable
 from thems_jobs.jobs.doctor.zabbix import check_account
-from thems_jobs.ops.monitoring.zabbix import reconcile_hosts
+from thems_jobs.ops.monitoring.zabbix import reconcile_hosts, sync_templates
 
 pytestmark = pytest.mark.timeout(600)  # Zabbix is set up first
 KEY = "a random secret"
@@ -152,6 +152,29 @@ def test_an_import_resets_the_templates_to_their_definition(zabbix: Zabbix, serv
         for kind in ("trigger", "triggerprototype"):
             silent |= {trigger["description"] for trigger in server.ask(f"{kind}.get", **off)}
     assert silent == {*templates.MUTED_TRIGGERS}
+
+
+def test_a_template_that_was_created_twice_leaves_no_vm_without_checks(
+    platform: Platform, zabbix: Zabbix, server: Server
+) -> None:
+    """A job and zabbix-sync both set up a new monitor. The import fills only the older of two templates."""
+    (ours,) = server.ask("template.get", filter={"host": templates.WEB}, selectTemplateGroups=["groupid"])
+    (twin,) = server.ask("template.create", host="twin", groups=ours["templategroups"])["templateids"]
+    server.sql("UPDATE hosts SET host = %s, uuid = %s WHERE hostid = %s", [(templates.WEB, ours["uuid"], twin)])
+    vm = replace(WEB, name="shop-web-5")
+
+    def find_host_with_checks() -> str:
+        (item,) = server.ask("item.get", host=vm.name, filter={"key_": "thems.health"}, output=["hostid"])
+        return str(item["hostid"])
+
+    sync_hosts(platform, zabbix, vm)
+    host = find_host_with_checks()
+    server.ask("host.update", hostid=host, templates_clear=[{"templateid": ours["templateid"]}])
+    server.ask("host.update", hostid=host, templates=[{"templateid": twin}])  # as an earlier version did
+    assert [sync_templates(zabbix), sync_templates(zabbix)] == [True, False]
+    assert str(sync_hosts(platform, zabbix, vm)) == "changed: shop-web-5"
+    assert find_host_with_checks() == host
+    sync_hosts(platform, zabbix)
 
 
 def test_a_zabbix_that_lacks_a_template_gets_the_others(zabbix: Zabbix) -> None:

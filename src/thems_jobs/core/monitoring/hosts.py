@@ -55,6 +55,11 @@ class Host:
     digest: str = ""
     vmid: int = 0
     address: str = ""
+    templates: tuple[str, ...] = ()
+
+    def matches(self, desired: DesiredHost) -> bool:
+        """Return whether it needs no update."""
+        return (self.digest, self.address) == (desired.digest, desired.address) and desired.template in self.templates
 
 
 @dataclass(frozen=True)
@@ -126,7 +131,7 @@ def compare(
             own[name].id: host
             for name, host in should.items()
             if name in own and not (name in unchanged and own[name].vmid == host.vmid)
-            if (own[name].digest, own[name].address) != (host.digest, host.address)
+            if not own[name].matches(host)
         },
         (*gone, *duplicates),
         tuple(sorted(foreign & should.keys())),

@@ -83,6 +83,7 @@ def get_template_name(platform: Platform, tier: str) -> str:
     return {"balancer": BALANCER, "proxy": BALANCER, "web": WEB, "database": DATABASE}.get(role, MACHINE)
 
 
+OWN_TEMPLATES = (*KINDS, PLATFORM)
 STOCK_TEMPLATES = (LINUX, *dict.fromkeys(name for kind in KINDS.values() for name in kind.templates))
 
 

@@ -140,9 +140,9 @@ def sync_dashboard(platform: Platform, zabbix: Zabbix) -> str:
 
 def sync_templates(zabbix: Zabbix, runbook_url: str = "") -> bool:
     """Import the platform's templates if they have changed, and return whether they had. Raise ThemsError."""
-    there = zabbix.fetch_template_versions([*templates.STOCK_TEMPLATES, templates.MACHINE])
+    there = zabbix.fetch_template_versions([*templates.STOCK_TEMPLATES, *templates.OWN_TEMPLATES])
     document = templates.build_export(there, runbook_url)
-    has_changed = there.get(templates.MACHINE) != templates.compute_version(document)
+    has_changed = {there.get(name) for name in templates.OWN_TEMPLATES} != {templates.compute_version(document)}
     if has_changed:
         zabbix.import_templates(document)
         for template in templates.KINDS:

@@ -25,7 +25,7 @@ def after(platform: Platform, vms: list[Vm], hosts: list[Host]) -> list[Host]:
     changes = compare(platform, vms, hosts, KEY)
     made = {host.name: host for host in (*changes.create, *changes.change.values())}
     gone = {host.name for host in changes.remove}
-    new = [Host(next(IDS), one.name, platform.name, one.digest, one.vmid, one.address) for one in made.values()]
+    new = [Host(next(IDS), w.name, platform.name, w.digest, w.vmid, w.address, (w.template,)) for w in made.values()]
     return [host for host in hosts if host.name not in made.keys() | gone] + new
 
 
