@@ -6,7 +6,8 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -54,7 +55,7 @@ def cap_php(shop: Shop, cores: float, list_vmids: Callable[[], Collection[int]])
     root = find_cpu_controller()
     if root is None or root == CGROUPS:
         pytest.skip("not run: capping PHP on lab VMs needs the cgroup v1 controller `cpu`")
-    groups, done, stack = dict[str, Path](), threading.Event(), ExitStack()
+    groups, stack = dict[str, Path](), ExitStack()
     member = re.compile(rf"^0::/{shop.layout.group}/vm(\d+)/.*php", re.MULTILINE)
 
     def cap(pid: int, vmids: Collection[int]) -> None:
@@ -65,14 +66,54 @@ def cap_php(shop: Shop, cores: float, list_vmids: Callable[[], Collection[int]])
                 groups[found[1]] = stack.enter_context(group)
             _move(pid, groups[found[1]])
 
+    with stack, _watch_processes(lambda: partial(cap, vmids=list_vmids())):
+        yield
+
+
+@contextmanager
+def deprioritize_builds(shop: Shop) -> Iterator[None]:
+    """Give Ansible, and SSH sessions on VMs that do not serve, only the CPU that everything else leaves idle.
+
+    On a cluster, the control node and a VM that is being built have their own cores.
+    Without the cgroup v1 controller `cpu`, nothing changes.
+    """
+    root = find_cpu_controller()
+    if root is None or root == CGROUPS:
+        yield
+        return
+    sshd = re.compile(rf"^0::/{shop.layout.group}/vm(\d+)/.*/ssh[.]service$", re.MULTILINE)
+    ansible, origin = bytes(shop.program.with_name("ansible-playbook")), _find_group(os.getpid())
+
+    def list_serving() -> set[int]:
+        rows = shop.client.call("GET", "/cluster/resources", type="vm")
+        return {int(row["vmid"]) for row in rows if re.search("phase-(serving|draining|sending)", row.get("tags", ""))}
+
+    def assign(pid: int, serving: Collection[int]) -> None:
+        text = Path(f"/proc/{pid}/cgroup").read_text()
+        if found := sshd.search(text):
+            if (is_serving := int(found[1]) in serving) == (PREFIX in text):
+                _move(pid, origin if is_serving else group)
+        elif PREFIX not in text and ansible in Path(f"/proc/{pid}/cmdline").read_bytes():
+            _move(pid, group)
+
+    idle = _open_group(f"{os.getpid()}-builds", {"cpu.idle": 1}, origin)
+    with idle as group, _watch_processes(lambda: partial(assign, serving=list_serving())):
+        yield
+
+
+@contextmanager
+def _watch_processes(prepare: Callable[[], Callable[[int], None]]) -> Iterator[None]:
+    """Once a second, call `prepare`, and then the function that it returns with each PID."""
+    done = threading.Event()
+
     def watch() -> None:
         while not done.wait(1):
-            vmids = list_vmids()
+            visit = prepare()
             for process in Path("/proc").glob("[0-9]*"):
                 with suppress(OSError):  # it has ended
-                    cap(int(process.name), vmids)
+                    visit(int(process.name))
 
-    with stack, ThreadPoolExecutor(1) as thread:
+    with ThreadPoolExecutor(1) as thread:
         watching = thread.submit(watch)
         try:
             yield
@@ -88,16 +129,20 @@ def _find_group(pid: int) -> Path:
     return root / next(path[1:] for _, names, path in lines if ("" if root == CGROUPS else "cpu") in names.split(","))
 
 
-@contextmanager
-def _create_group(name: str, cores: float, origin: Path) -> Iterator[Path]:
-    """Yield a cgroup that gets `cores` even on a busy host, and no more. Then move its processes to `origin`."""
-    root, quota_us = find_cpu_controller() or CGROUPS, round(cores * PERIOD_US)
+def _create_group(name: str, cores: float, origin: Path) -> AbstractContextManager[Path]:
+    """Return `_open_group` for a cgroup that gets `cores` even on a busy host, and no more."""
+    quota_us = round(cores * PERIOD_US)
     v1 = {"cpu.cfs_period_us": PERIOD_US, "cpu.cfs_quota_us": quota_us, "cpu.shares": 262144}
-    (group := root / f"{PREFIX}{name}").mkdir()
+    v2 = {"cpu.max": f"{quota_us} {PERIOD_US}", "cpu.weight": 10000}
+    return _open_group(name, v2 if find_cpu_controller() == CGROUPS else v1, origin)
+
+
+@contextmanager
+def _open_group(name: str, settings: Mapping[str, object], origin: Path) -> Iterator[Path]:
+    """Yield a new cgroup with these values in its files. Then move its processes to `origin`."""
+    (group := (find_cpu_controller() or CGROUPS) / f"{PREFIX}{name}").mkdir()
     try:
-        for key, value in (
-            {"cpu.max": f"{quota_us} {PERIOD_US}", "cpu.weight": 10000} if root == CGROUPS else v1
-        ).items():
+        for key, value in settings.items():
             (group / key).write_text(str(value))
         yield group
     finally:

@@ -24,6 +24,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from tests.bench.cpu_limits import deprioritize_builds
 from tests.lab import customers
 from tests.lab.archiving_shop import format_moment, pass_a_second
 from tests.lab.crowd import crowding, list_backends
@@ -50,11 +51,11 @@ from thems_jobs.lab.schedule import STARTED_BY
 
 PLUGINS = sorted(Path(WOOCOMMERCE, "plugins").glob("*/"))
 pytestmark = [
-    pytest.mark.lab, pytest.mark.nightly, pytest.mark.woocommerce, pytest.mark.timeout(7200),
+    pytest.mark.lab, pytest.mark.nightly, pytest.mark.woocommerce, pytest.mark.timeout(10800),
     pytest.mark.skipif(len(PLUGINS) < 10, reason="NOT RUN: needs ten unpacked plugins in WOOCOMMERCE/plugins"),
 ]  # fmt: skip
 
-RUN_S, ALERT_S = 5400, 600
+RUN_S, ALERT_S = 9000, 600
 REPEAT = """trap 'kill $!; wait; exit' TERM; while :; do "$@" & wait $!; done"""
 # Not at once: on a staging VM, the platform's own fake must win.
 USE_FAKE_PAYU = f"""<?php
@@ -166,7 +167,7 @@ def upgrade_at_night(month: Month) -> None:
 
     before = read_versions()
     publish_update(AptRepository(shop.layout.apt_repository))
-    with month.open():
+    with deprioritize_builds(shop), month.open():
         month.run_scheduled("os-upgrade")
     assert read_versions().isdisjoint(before)
 
