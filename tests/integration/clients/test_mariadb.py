@@ -389,8 +389,8 @@ def test_an_error_in_the_middle_is_unknown(wires: Wires) -> None:
     )
 
 
-def test_an_unresponsive_member_does_not_affect_the_others(wires: Wires, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mariadb, "LIMIT_S", 4.0)
+def test_an_unresponsive_member_does_not_affect_the_others(wires: Wires) -> None:
+    """With the real timeout: on a busy host, the healthy ones have taken over four seconds."""
     served = {f"shop-db-{n}": wires.serve(Galera(index=n).answer, PASSWORDS) for n in range(4)}
     served["shop-db-2"].trouble.deaf = True
     seen = databases(wires).fetch_members({name: one.address for name, one in served.items()})
