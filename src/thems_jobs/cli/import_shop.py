@@ -12,6 +12,7 @@ import typer
 
 from thems_jobs.cli import errors, execute
 from thems_jobs.cli.options import add_shared_options
+from thems_jobs.cli.progress import ThrottledProgress
 from thems_jobs.run.invocation import Invocation
 
 if TYPE_CHECKING:
@@ -20,7 +21,6 @@ if TYPE_CHECKING:
     from thems_jobs.ops.importing.source import Source
     from thems_jobs.ops.shop.publish import Release
 
-PROGRESS_S = 2.0
 Sources = Annotated[
     list[str],
     typer.Argument(metavar="SOURCE...", help="[USER@]HOST:DIRECTORY, or files: directories, archives, an SQL dump."),
@@ -50,7 +50,7 @@ def assess(
     platform, source = _open(invocation, sources)
     if folder:
         execute.make_report_dir(folder)
-    found = job.assess(platform, source, WordPressOrg(), _Progress())
+    found = job.assess(platform, source, WordPressOrg(), ThrottledProgress())
     if invocation.as_json:
         print(json.dumps(asdict(found), indent=2))
     else:
@@ -76,7 +76,7 @@ def convert(
 
     platform, source = _open(invocation, sources, job.validate_output(output))
     assert platform.shop  # noqa: S101 - validated
-    for warning in job.convert(platform, source, output, WordPressOrg(), _Progress()):
+    for warning in job.convert(platform, source, output, WordPressOrg(), ThrottledProgress()):
         print(f"Warning: {warning}", file=sys.stderr)
     print(f"Wrote {output / job.MANIFEST}. Review it, then commit and push {output}.")
     if source.old.config:
@@ -103,7 +103,7 @@ def copy(
     since = time.time()
     platform, source = _open(invocation, sources)
     execute.raise_usage_errors(job.validate_copy(platform, source))
-    parameters = job.Parameters("copy", since, _Progress(), _build_release(platform), source, source.server)
+    parameters = job.Parameters("copy", since, ThrottledProgress(), _build_release(platform), source, source.server)
     _execute(
         platform,
         invocation,
@@ -125,9 +125,9 @@ def cut_over(invocation: Invocation, skip_staging: SkipStaging = False) -> None:
     since, platform = time.time(), execute.load_platform(invocation)
     execute.raise_usage_errors(job.validate(platform))
     state = execute.fetch_record(platform).imported
-    parameters = job.Parameters("cut-over", since, _Progress(), skip_staging=skip_staging)
+    parameters = job.Parameters("cut-over", since, ThrottledProgress(), skip_staging=skip_staging)
     if state and state.phase is not ImportPhase.OPEN:
-        source = open_source([state.server], _Progress()) if state.server else None
+        source = open_source([state.server], ThrottledProgress()) if state.server else None
         parameters = replace(
             parameters, release=_build_release(platform), source=source, server=source.server if source else None
         )
@@ -148,7 +148,7 @@ def rollback(invocation: Invocation) -> None:
     execute.raise_usage_errors(job.validate(platform))
     state = execute.fetch_record(platform).imported
     server = Server(state.server) if state and state.server else None
-    _execute(platform, invocation, job.Parameters("rollback", time.time(), _Progress(), server=server))
+    _execute(platform, invocation, job.Parameters("rollback", time.time(), ThrottledProgress(), server=server))
 
 
 def _open(invocation: Invocation, names: list[str], problems: list[str] | None = None) -> "tuple[Platform, Source]":
@@ -157,7 +157,7 @@ def _open(invocation: Invocation, names: list[str], problems: list[str] | None =
 
     platform = execute.load_platform(invocation)
     execute.raise_usage_errors([*validate(platform), *source.validate(names), *(problems or ())])
-    return platform, source.open_source(names, _Progress())
+    return platform, source.open_source(names, ThrottledProgress())
 
 
 def _build_release(platform: "Platform") -> "Release":
@@ -175,17 +175,3 @@ def _execute(platform: "Platform", invocation: Invocation, parameters: "Paramete
 
     add_result = partial(job.add_result, platform, parameters.command)
     execute.execute_job(platform, partial(job.job, platform, parameters), invocation, then=add_result)
-
-
-class _Progress:
-    """Prints a line every two seconds, or every ten into a log."""
-
-    def __init__(self) -> None:
-        self._due_at = time.monotonic() + PROGRESS_S
-
-    def __call__(self, text: str) -> None:
-        from thems_jobs.core.humanize import strip_control_chars
-
-        if time.monotonic() >= self._due_at:
-            print(strip_control_chars(text), file=sys.stderr, flush=True)
-            self._due_at = time.monotonic() + PROGRESS_S * (1 if sys.stderr.isatty() else 5)

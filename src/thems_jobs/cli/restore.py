@@ -12,12 +12,11 @@ import typer
 
 from thems_jobs.cli import errors, execute
 from thems_jobs.cli.options import AskedAt, add_shared_options
+from thems_jobs.cli.progress import ThrottledProgress
 from thems_jobs.run.invocation import Invocation
 
 if TYPE_CHECKING:
     from thems_jobs.core.schema.platform import Platform
-
-PROGRESS_S = 2.0
 
 app = typer.Typer(rich_markup_mode=None)
 binlog = typer.Typer(rich_markup_mode=None, no_args_is_help=True, help="Find the moment of a mistake in the binlog.")
@@ -58,7 +57,9 @@ def restore(
     if list_only:
         _print_backups(platform, invocation.as_json)
         return
-    replaying = partial(replay.job, platform, replay.Parameters(source, export, tuple(table or ())), _Progress())
+    replaying = partial(
+        replay.job, platform, replay.Parameters(source, export, tuple(table or ())), ThrottledProgress()
+    )
     if export:
         execute.execute_job(platform, replaying, invocation, then=partial(job.add_export_hint, export))
     requested_at, loss = asked_at_ms / 1000 if asked_at_ms else time.time(), job.Loss()
@@ -111,7 +112,7 @@ def list_changes(
     period, problems = parse_period(platform, since, until, time.time())
     execute.raise_usage_errors(validate(platform) + problems)
     with execute.connect(platform) as (clients, _):
-        changes, warnings = job.list_changes(platform, clients, period, min_rows, _Progress())
+        changes, warnings = job.list_changes(platform, clients, period, min_rows, ThrottledProgress())
     if invocation.as_json:
         times = [{"at": format_iso(one.at), "last_at": format_iso(one.last_at)} for _, one in changes]
         print(json.dumps([{"id": key, **asdict(one), **at} for (key, one), at in zip(changes, times, strict=True)]))
@@ -142,15 +143,3 @@ def collect(invocation: Invocation) -> None:
         count, failures = job.collect(platform, clients)
         code, message = ExitCode.DEGRADED if failures else ExitCode.OK, f"Collected {format_count(count, 'segment')}."
         execute.exit_with_outcome(platform, invocation, code, message, clients, warnings=tuple(failures))
-
-
-class _Progress:
-    """Prints how many segments were read, every two seconds."""
-
-    def __init__(self) -> None:
-        self._shown_at = time.monotonic()
-
-    def __call__(self, done: int, total: int) -> None:
-        if time.monotonic() - self._shown_at >= PROGRESS_S:
-            print(f"Reading the binlog archive: {done:,} of at most {total:,} segments", file=sys.stderr, flush=True)
-            self._shown_at = time.monotonic()

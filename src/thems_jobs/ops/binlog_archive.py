@@ -22,7 +22,7 @@ from thems_jobs.ops.clients import Clients
 
 log = logging.getLogger(__name__)
 
-Progress = Callable[[int, int], None]  # takes the number of segments read, and their total
+Progress = Callable[[str], None]  # takes a progress message
 
 
 @dataclass(frozen=True)

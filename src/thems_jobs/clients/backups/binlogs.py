@@ -37,16 +37,16 @@ class BinlogArchive:
         self._storage.write_file(self.format_path(segment), content)
 
     def read_all(
-        self, segments: Sequence[Segment], progress: Callable[[int, int], None]
+        self, segments: Sequence[Segment], progress: Callable[[str], None]
     ) -> Iterator[tuple[Segment, Content]]:
         """Yield each segment with its verified transactions, or with the reason why it is unusable.
 
-        `progress` gets the number of segments read so far, and their total.
+        `progress` gets a message before each segment.
         """
         with ThreadPoolExecutor(READ_AHEAD) as pool:
             reading = deque[tuple[Segment, Future[Content]]]()
             for done, segment in enumerate(segments):
-                progress(done, len(segments))
+                progress(f"Reading the binlog archive: {done:,} of at most {len(segments):,} segments")
                 reading.append((segment, pool.submit(self._read, segment)))
                 if len(reading) >= READ_AHEAD:
                     first, content = reading.popleft()
