@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from http.client import HTTPConnection, HTTPSConnection
@@ -114,15 +115,13 @@ def reconcile_hosts(
         return compare(platform, vms, hosts, key, unchanged)
 
     first = changes = find_changes()
-    for attempt in range(1, HOST_ATTEMPTS + 1):
-        if not changes:
-            break
-        try:
-            zabbix.apply_changes(platform.name, changes)
-        except StepFailed:
-            if attempt == HOST_ATTEMPTS:
-                raise
-        changes = find_changes()
+    for _ in range(HOST_ATTEMPTS - 1):
+        if changes:
+            with suppress(StepFailed):
+                zabbix.apply_changes(platform.name, changes)
+            changes = find_changes()
+    if changes:
+        zabbix.apply_changes(platform.name, changes)
     return first
 
 
