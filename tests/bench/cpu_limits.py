@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.lab.shop import Shop
+from thems_jobs.core.facts import SERVED
 
 CGROUPS = Path("/sys/fs/cgroup")
 PERIOD_US = 20_000  # the kernel's smallest quota, 1 ms, is then 0.05 cores
@@ -86,7 +87,7 @@ def deprioritize_builds(shop: Shop) -> Iterator[None]:
 
     def list_serving() -> set[int]:
         rows = shop.client.call("GET", "/cluster/resources", type="vm")
-        return {int(row["vmid"]) for row in rows if re.search("phase-(serving|draining|sending)", row.get("tags", ""))}
+        return {int(row["vmid"]) for row in rows if any(f"phase-{one}" in row.get("tags", "") for one in SERVED)}
 
     def assign(pid: int, serving: Collection[int]) -> None:
         text = Path(f"/proc/{pid}/cgroup").read_text()
