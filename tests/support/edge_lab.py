@@ -51,7 +51,7 @@ def with_workers(*programs: "subprocess.Popen[bytes]") -> list[int]:
 
 def connect_tls(port: int, authority: trustme.CA, visitor: str = VISITOR) -> http.client.HTTPConnection:
     """Return an HTTP/1.1 connection from this client IP to the shop at a local port."""
-    context = ssl.create_default_context()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # without the system's CAs, which are slow to load
     authority.configure_trust(context)
     line = socket.create_connection(("127.0.0.1", port), 20, source_address=(visitor, 0))
     browser = http.client.HTTPConnection(SHOP, timeout=20)

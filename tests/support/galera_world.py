@@ -7,7 +7,6 @@ only IP addresses. It reads one JSON change per line from stdin ({"member": 2, "
 """
 
 import json
-import shutil
 import socket
 import socketserver
 import subprocess
@@ -37,18 +36,13 @@ NODES = ("pve1", "pve2", "pve3")
 HOST_KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ5M6k0r3C8O1FmM7J7c7l7yJYk3m0a0b0c0d0e0f0g0"
 VIP = "10.77.0.20"
 
-SSH = """#!{python} -ISE
-import json, pathlib, sys
-words = " ".join(sys.argv)
-if " vrrp-state " in words:  # the script of clients/keepalived.py
-    print("BACKUP")
-    sys.exit(0)
-for path in pathlib.Path({answers!r}).iterdir():
-    if "@" + path.name in words and "-O" not in sys.argv:
-        answer = json.loads(path.read_text())
-        sys.stdout.write(answer["stdout"])
-        sys.exit(answer["code"])
-sys.exit(255)
+# Each proxy has a file with two lines: the exit code and the output. vrrp-state is the script of clients/keepalived.py.
+SSH = """#!/bin/sh
+case " $* " in *" vrrp-state "*) exec echo BACKUP ;; *" -O "*) exit 255 ;; esac
+for file in '{answers}'/*; do
+    case "$*" in *"@${{file##*/}}"*) {{ read -r code; cat; exit "$code"; }} <"$file" ;; esac
+done
+exit 255
 """
 
 
@@ -85,8 +79,7 @@ class World:
             picture = [
                 {"ifname": "eth0", "addr_info": [{"local": address} for address in ["10.1.1.1", *picture["holds"]]]}
             ]
-        text = json.dumps({"code": code, "stdout": json.dumps(picture)})
-        (self.answers / f"10.77.4.{10 + int(name[-1])}").write_text(text)
+        (self.answers / f"10.77.4.{10 + int(name[-1])}").write_text(f"{code}\n{json.dumps(picture)}")
 
     def change(self, order: dict[str, Any]) -> None:
         """Apply one change."""
@@ -139,8 +132,7 @@ def write_files(layout: LabLayout, proxy: str) -> None:
         (layout.directory / name).chmod(0o600)
     ssh = layout.directory / "bin" / "ssh"
     ssh.parent.mkdir()
-    python = shutil.which("python3", path="/usr/bin") or sys.executable
-    ssh.write_text(SSH.format(python=python, answers=str(layout.directory / "answers")))
+    ssh.write_text(SSH.format(answers=str(layout.directory / "answers")))
     ssh.chmod(0o755)
 
 

@@ -14,8 +14,8 @@ class LocalDatabase:
     home: Path
 
     def connect(self) -> "pymysql.Connection[Any]":
-        """Return a session as root, with autocommit."""
-        return pymysql.connect(unix_socket=str(self.home / "socket"), user="root", autocommit=True)
+        """Return a session as root, with autocommit. To offer TLS, PyMySQL would load all of the system's CAs."""
+        return pymysql.connect(unix_socket=str(self.home / "socket"), user="root", autocommit=True, ssl_disabled=True)
 
     def query(self, sql: str) -> list[tuple[Any, ...]]:
         """Run one statement as root and return its rows."""

@@ -10,10 +10,10 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import pymysql
 import pytest
 import requests
 
+from tests.support.local_database import LocalDatabase
 from tests.support.mariadb_install import INSTALL_OPTIONS
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
@@ -96,8 +96,8 @@ class Zabbix:
 
     def sql(self, statement: str, rows: Sequence[tuple[object, ...]] = ((),)) -> None:
         """Execute a statement once for each row."""
-        where = {"unix_socket": f"{self.folder}/zabbix/socket", "user": "root", "database": "zabbix"}
-        with pymysql.connect(**where, charset="utf8mb4", autocommit=True) as link, link.cursor() as cursor:
+        with LocalDatabase(Path(self.folder, "zabbix")).connect() as link, link.cursor() as cursor:
+            link.select_db("zabbix")
             cursor.executemany(statement, rows)
 
     def token(self) -> str:

@@ -24,7 +24,7 @@ def resolve_url(url: str) -> tuple[str, int]:
 def create_connection(url: str, timeout_s: float, ca_file: Path | None) -> http.client.HTTPConnection:
     """Return a connection for a URL. It opens on first use.
 
-    `ca_file` is a CA certificate to trust besides the system's. It is ignored if None or missing.
+    `ca_file` is the only CA to trust. If it is None or missing, the system's are, which are slow to load.
     """
     endpoint = resolve_url(url)
     if urlsplit(url).scheme != "https":
@@ -37,9 +37,8 @@ class _TlsConnection(http.client.HTTPConnection):
 
     def __init__(self, endpoint: tuple[str, int], timeout_s: float, name: str, ca_file: Path | None) -> None:
         super().__init__(*endpoint, timeout=timeout_s)
-        self._name, self._trust = name, ssl.create_default_context()
-        if ca_file and ca_file.exists():
-            self._trust.load_verify_locations(ca_file)
+        self._name = name
+        self._trust = ssl.create_default_context(cafile=ca_file if ca_file and ca_file.exists() else None)
 
     def connect(self) -> None:
         plain = socket.create_connection((self.host, self.port), self.timeout)

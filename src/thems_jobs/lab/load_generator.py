@@ -29,7 +29,7 @@ class LoadProfile:
     url: str
     pause_s: float  # between a response and the next request
     timeout_s: float
-    ca_file: Path | None = None  # additional CA to trust for HTTPS
+    ca_file: Path | None = None  # the CA to trust for HTTPS
 
 
 @dataclass

@@ -111,7 +111,7 @@ def probe_variants(settings: dict[str, Any], host: str, address: str) -> list[in
 def probe(settings: dict[str, Any], host: str, address: str, browser: dict[str, str]) -> int:
     """Return the status of a HEAD request to this VM. The connection is local, so the certificate is not verified."""
     port = settings["https_port"] or settings["port"]
-    context = ssl.create_default_context()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # the default context would load every CA for each request
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     try:
         with socket.create_connection((settings["address"], port), TIMEOUT_S) as raw:

@@ -2,12 +2,12 @@
 
 import json
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import suppress
 from typing import Any
 
-import pymysql
 import pytest
 
+from tests.support.local_database import LocalDatabase
 from tests.support.loopback_shop import ADMINISTRATOR, LoopbackShop, run_database
 from tests.support.sampling import sample
 
@@ -53,7 +53,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LoopbackShop]:
 
 def run_sql(shop: LoopbackShop, *statements: str) -> Any:
     """Return the rows of the last statement."""
-    with closing(pymysql.connect(unix_socket=str(shop.home / "database/socket"), user="root", autocommit=True)) as link:
+    with LocalDatabase(shop.home / "database").connect() as link:
         cursor = link.cursor()
         for statement in statements:
             cursor.execute(statement)

@@ -20,7 +20,7 @@ from pymysql.cursors import DictCursor
 from tenacity import retry, retry_if_exception_type, stop_after_attempt, wait_fixed
 
 from thems_jobs.errors import Unreachable, UsageError
-from thems_jobs.tls import create_context
+from thems_jobs.tls import create_context, create_unverified_context
 
 CONNECT_S = 3.0  # connecting within a site takes milliseconds
 READ_TIMEOUT_S = 5.0  # read timeout
@@ -127,13 +127,6 @@ def open_session(name: str, address: str, account: Account, limit_s: float, wait
                 connection.close()  # sends COM_QUIT; without it the server logs a warning
 
 
-def _unverified_tls_context() -> ssl.SSLContext:
-    """Return a TLS context without verification, for a server that SSH has already authenticated."""
-    context = ssl.create_default_context()
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    return context
-
-
 class _NoConnectionError(Unreachable):
     """No statement has been sent yet, so another attempt is safe."""
 
@@ -158,7 +151,7 @@ def _connect(
     except Unreachable as error:
         cause = error.__cause__
         if account.tunnel and isinstance(getattr(cause, "original_exception", None), ssl.SSLCertVerificationError):
-            known = replace(account, tls=_unverified_tls_context(), tunnel=None)
+            known = replace(account, tls=create_unverified_context(), tunnel=None)  # SSH authenticates the server
             return _connect(name, address, known, connections, expired, read_timeout_s, account.tunnel)
         final = isinstance(getattr(cause, "original_exception", None), (ssl.SSLError, TimeoutError))
         lost = isinstance(cause, pymysql.OperationalError) and cause.args[0] in UNCONNECTED
