@@ -79,6 +79,7 @@ def sync(
     signals = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
     for name in ("THEMS_JENKINS_URL", "JENKINS_URL", "THEMS_JENKINS_CA_FILE"):
         monkeypatch.delenv(name, raising=False)
+    monkeypatch.setenv("SSL_CERT_FILE", os.devnull)  # each run would load the system's CAs
 
     def run(*arguments: str, **changed: str) -> tuple[int, dict[str, Any], str]:
         folder = tmp_path / "report"
