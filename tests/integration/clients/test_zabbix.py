@@ -8,6 +8,7 @@ from dataclasses import replace
 from functools import partial
 from http.client import HTTPConnection
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -43,9 +44,14 @@ def connect(server: Server, token: str) -> Zabbix:
 
 
 @pytest.fixture(scope="module")
-def zabbix(server: Server, platform: Platform) -> Zabbix:
-    """A client with the least rights that the docs allow."""
-    found = connect(server, server.create_shop_admin(platform.tiers))
+def token(server: Server, platform: Platform) -> str:
+    """A token with the least rights that the docs allow."""
+    return server.create_shop_admin(platform.tiers)
+
+
+@pytest.fixture(scope="module")
+def zabbix(server: Server, token: str) -> Zabbix:
+    found = connect(server, token)
     there = found.fetch_template_versions([*templates.STOCK_TEMPLATES, templates.MACHINE])
     assert there.keys() == {*templates.STOCK_TEMPLATES}, "a stock template is missing, or the project's exists"
     found.import_templates(templates.build_export())
@@ -143,15 +149,61 @@ def test_an_import_resets_the_templates_to_their_definition(zabbix: Zabbix, serv
     (again,) = server.ask("template.get", filter={"host": templates.PLATFORM}, selectItems=["key_"])
     assert again == ours, "the same ids, and nothing more"
 
-    silent = set[str]()
-    for template in templates.KINDS:
-        for _ in range(2):
-            zabbix.disable_triggers(template, templates.MUTED_TRIGGERS)
-        (found,) = server.ask("template.get", filter={"host": template})
-        off = {"templateids": found["templateid"], "filter": {"status": 1}, "output": ["description"]}
-        for kind in ("trigger", "triggerprototype"):
-            silent |= {trigger["description"] for trigger in server.ask(f"{kind}.get", **off)}
-    assert silent == {*templates.MUTED_TRIGGERS}
+
+def list_in_templates(server: Server, kind: str, **filters: object) -> list[tuple[str, str]]:
+    """Return the template and the name of each item, trigger or prototype in the platform's templates."""
+    ours = [one["templateid"] for one in server.ask("template.get", filter={"host": [*templates.OWN_TEMPLATES]})]
+    field = "key_" if kind == "item" else "description"
+    rows = server.ask(f"{kind}.get", templateids=ours, filter=filters, output=[field], selectHosts=["host"])
+    return sorted((row["hosts"][0]["host"], row[field]) for row in rows)
+
+
+def import_earlier_version(zabbix: Zabbix) -> None:
+    """Import templates that lack the health check, with its trigger."""
+    document = templates.build_export()
+    for template in document["zabbix_export"]["templates"]:
+        template["vendor"]["version"] = "earlier"
+        template["items"] = [item for item in template["items"] if item["key"] != "thems.health"]
+    zabbix.import_templates(document)
+
+
+def test_an_interrupted_import_leaves_no_muted_trigger_ringing(zabbix: Zabbix, server: Server, token: str) -> None:
+    class Lost(HTTPConnection):
+        """Zabbix commits the import, but its response is lost."""
+
+        def request(self, *arguments: Any, **options: Any) -> None:
+            super().request(*arguments, **options)
+            if "configuration.import" in arguments[2]:
+                self.getresponse()
+                raise TimeoutError
+
+    import_earlier_version(zabbix)
+    with pytest.raises(Unreachable):
+        sync_templates(Zabbix("Zabbix", partial(Lost, "127.0.0.1", server.port, timeout=60), token))
+    assert [sync_templates(zabbix), sync_templates(zabbix)] == [True, False]
+    disabled = list_in_templates(server, "trigger", status=1) + list_in_templates(server, "triggerprototype", status=1)
+    assert {name for _, name in disabled} == {*templates.MUTED_TRIGGERS}
+
+
+@pytest.mark.parametrize("is_new", [False, True], ids=["upgrade", "new server"])
+def test_simultaneous_imports_leave_each_check_once(
+    platform: Platform, zabbix: Zabbix, server: Server, is_new: bool
+) -> None:
+    """A duplicate trigger would send each alert twice."""
+    sync_templates(zabbix)
+    expected = [list_in_templates(server, kind) for kind in ("item", "trigger")]
+    if is_new:
+        sync_hosts(platform, zabbix)
+        ours = server.ask("template.get", filter={"host": [*templates.OWN_TEMPLATES]})
+        server.ask("host.delete", *(one["hostid"] for one in server.ask("host.get", filter={"host": platform.name})))
+        server.ask("template.delete", *(one["templateid"] for one in ours))
+    else:
+        import_earlier_version(zabbix)
+    with ThreadPoolExecutor() as threads:
+        for sync in [threads.submit(sync_templates, zabbix) for _ in range(2)]:
+            sync.result()
+    assert [list_in_templates(server, kind) for kind in ("item", "trigger")] == expected
+    assert not sync_templates(zabbix)
 
 
 def test_a_template_that_was_created_twice_leaves_no_vm_without_checks(

@@ -119,6 +119,13 @@ def compute_version(document: Mapping[str, Any]) -> str:
     return str(document["zabbix_export"]["templates"][0]["vendor"]["version"])
 
 
+def mark_unfinished(document: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a `build_export` document with a vendor version that is no digest, so that the next run imports again."""
+    export = document["zabbix_export"]
+    templates = [{**one, "vendor": {**one["vendor"], "version": "unfinished"}} for one in export["templates"]]
+    return {"zabbix_export": {**export, "templates": templates}}
+
+
 def _template(
     name: str, macros: Mapping[str, str], linked: Iterable[str], items: list[Json], rules: list[Json]
 ) -> dict[str, Any]:

@@ -1,13 +1,14 @@
 """Access to Zabbix during runs. A run continues if Zabbix is down; the next sync catches up."""
 
 import logging
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from http.client import HTTPConnection, HTTPSConnection
 from pathlib import Path
 from socket import socket
+from typing import Any
 from urllib.parse import urlsplit
 
 from thems_jobs.clients.proxmox import VmRow
@@ -29,7 +30,7 @@ log = logging.getLogger(__name__)
 
 TIMEOUT_S = 60.0  # importing all templates is slow
 PASSWORD_LENGTH = 20
-HOST_ATTEMPTS = 3
+ATTEMPTS = 3  # of a change that Zabbix refuses, as it may when another run makes it at the same time
 
 
 def open_zabbix(platform: Platform, clients: Clients) -> Zabbix:
@@ -115,7 +116,7 @@ def reconcile_hosts(
         return compare(platform, vms, hosts, key, unchanged)
 
     first = changes = find_changes()
-    for _ in range(HOST_ATTEMPTS - 1):
+    for _ in range(ATTEMPTS - 1):
         if changes:
             with suppress(StepFailed):
                 zabbix.apply_changes(platform.name, changes)
@@ -141,12 +142,25 @@ def sync_templates(zabbix: Zabbix, runbook_url: str = "") -> bool:
     """Import the platform's templates if they have changed, and return whether they had. Raise ThemsError."""
     there = zabbix.fetch_template_versions([*templates.STOCK_TEMPLATES, *templates.OWN_TEMPLATES])
     document = templates.build_export(there, runbook_url)
-    has_changed = {there.get(name) for name in templates.OWN_TEMPLATES} != {templates.compute_version(document)}
-    if has_changed:
-        zabbix.import_templates(document)
-        for template in templates.KINDS:
-            zabbix.disable_triggers(template, templates.MUTED_TRIGGERS)
-    return has_changed
+    if {there.get(name) for name in templates.OWN_TEMPLATES} == {templates.compute_version(document)}:
+        return False
+    for _ in range(ATTEMPTS - 1):
+        with suppress(StepFailed):
+            _update_templates(zabbix, document)
+            return True
+    _update_templates(zabbix, document)
+    return True
+
+
+def _update_templates(zabbix: Zabbix, document: Mapping[str, Any]) -> None:
+    """Import the templates twice, and store their version last, so that the next run finishes an interrupted update.
+
+    If a job and zabbix-sync import at once, each creates the new items and triggers. A later import deletes duplicates.
+    """
+    zabbix.import_templates(templates.mark_unfinished(document))
+    for template in templates.KINDS:
+        zabbix.disable_triggers(template, templates.MUTED_TRIGGERS)
+    zabbix.import_templates(document)
 
 
 def _vms(platform: Platform, clients: Clients) -> list[Vm]:
