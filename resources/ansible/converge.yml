@@ -4,6 +4,11 @@
   hosts: all
   become: true
   gather_facts: false
+  vars:
+    thems_pending: /run/thems-pending
+  pre_tasks:
+    - name: Begin
+      ansible.builtin.import_tasks: tasks/begin.yml
   tasks:
     # `raw` here and in tasks/start.yml: starting Python on the VM takes longer than these commands.
     - name: Read the network interface and the baked role version
@@ -75,3 +80,6 @@
 
         - name: Retry starting stopped services
           ansible.builtin.import_tasks: tasks/start.yml
+  post_tasks:
+    - name: End
+      ansible.builtin.import_tasks: tasks/end.yml

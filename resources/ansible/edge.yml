@@ -3,6 +3,11 @@
   hosts: all
   become: true
   gather_facts: false
+  vars:
+    thems_pending: /run/thems-pending
+  pre_tasks:
+    - name: Begin
+      ansible.builtin.import_tasks: tasks/begin.yml
   tasks:
     - name: Authorize the current SSH key
       ansible.builtin.import_tasks: tasks/authorize.yml
@@ -12,3 +17,6 @@
 
     - name: Start the services
       ansible.builtin.import_tasks: tasks/start.yml
+  post_tasks:
+    - name: End
+      ansible.builtin.import_tasks: tasks/end.yml

@@ -66,6 +66,29 @@ def test_a_certificate_is_renewed_with_zero_downtime(shop: Shop, tmp_path: Path)
     assert any(url.startswith("https:") for url in saw["latency_ms"]), "no visitor used HTTPS"
 
 
+def test_a_certificate_is_loaded_although_the_play_that_installed_it_failed(shop: Shop, tmp_path: Path) -> None:
+    platform = with_https(shop, certificate_file=str(tmp_path / "certificate.pem"))
+    obstacle = "/etc/keepalived/keepalived.conf.new"  # a later task of the play writes this file
+
+    def issue() -> str:
+        authority = trustme.CA()
+        authority.issue_cert(NAME).private_key_and_cert_chain_pem.write_to_path(str(tmp_path / "certificate.pem"))
+        return authority.cert_pem.bytes().decode()
+
+    issue()
+    shop.run(*BALANCERS_ONLY, platform=platform)
+    trusted = issue()
+    for vm in shop.tier("balancer"):
+        shop.ssh(vm, f"sudo mkdir {obstacle}")
+    assert obstacle in shop.run(*BALANCERS_ONLY, platform=platform, exit_code=6).said
+    for vm in shop.tier("balancer"):
+        shop.ssh(vm, f"sudo rmdir {obstacle}")
+    shop.run(*BALANCERS_ONLY, platform=platform)
+    for vm in shop.tier("balancer"):
+        handshake = f"openssl s_client -connect 127.0.0.1:443 -servername {NAME} -verify_return_error -CAfile ca.pem"
+        shop.ssh(vm, f"echo '{trusted}' > ca.pem; {handshake} < /dev/null")
+
+
 def test_an_acme_ca_issues_the_certificate_and_new_load_balancers_get_it(shop: Shop, tmp_path: Path) -> None:
     programs()  # the lab's network has no internet
     with ExitStack() as stack:

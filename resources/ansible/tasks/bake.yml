@@ -16,6 +16,13 @@
     name: zabbix_agent
   when: zabbix_agent_server is defined
 
+- name: Notify all handlers of the bake, because an interrupted play has lost its notifications
+  ansible.builtin.debug:
+    msg: An earlier play was interrupted.
+  changed_when: true
+  when: thems_earlier.changed | default(false)
+  notify: Resume the bake
+
 - name: Run the handlers before recording the role version
   ansible.builtin.meta: flush_handlers
 

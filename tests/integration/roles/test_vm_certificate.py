@@ -98,6 +98,17 @@ def test_both_cas_are_trusted_until_the_run_after_a_rotation(folder: Path) -> No
     assert (folder / "ca.pem").read_text() == new
 
 
+def test_a_ca_that_an_interrupted_play_has_installed_is_loaded_by_the_next(folder: Path) -> None:
+    (pending := folder / "pending").mkdir()
+    certify(folder, thems_pending=str(pending), base_certificate_load="false")  # a first certificate needs no load
+    own = ["openssl", "req", "-x509", *NEW_KEY, "-days", "2", "-subj", "/CN=ours"]
+    subprocess.run([*own, "-keyout", "authority.key", "-out", "authority.pem"], cwd=folder, check=True)
+    with pytest.raises(AssertionError, match="Load both CAs"):
+        certify(folder, thems_pending=str(pending), base_certificate_load="false")
+    certify(folder, thems_pending=str(pending), base_certificate_load=f"cp {folder}/ca.pem {folder}/loaded.pem")
+    assert (folder / "loaded.pem").read_text().count("BEGIN CERTIFICATE") == 2
+
+
 def test_the_old_ca_is_dropped_at_the_end_of_a_rotation(folder: Path) -> None:
     """This also holds if no service needs a reload."""
     certify(folder)

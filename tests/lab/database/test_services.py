@@ -8,6 +8,7 @@ import pytest
 
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.shop import Vm
+from tests.lab.wordpress_shop import shopping
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
@@ -99,3 +100,22 @@ def test_a_standby_that_loses_the_election_makes_the_winner_announce_the_vip(sho
     for vm in (*shop.tier("balancer"), *shop.tier("proxy")):
         instance = shop.ssh(vm, "sudo cat /tmp/keepalived.data").partition("VRRP Instance =")[2]
         assert "Send advert after receive higher priority advert = true" in instance
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(1800)
+@pytest.mark.usefixtures("installed")
+def test_the_handlers_of_an_interrupted_bake_run_under_traffic(shop: DatabaseShop) -> None:
+    def list_runs() -> set[str]:
+        return {shop.ssh(vm, "systemctl show --property InvocationID thems-heal") for vm in vms}
+
+    vms = [vm for tier in SERVICES for vm in shop.tier(tier)]
+    before, networks = list_runs(), ["10.77.0.0/16", "192.0.2.0/24"]
+    platform = shop.platform_with({"firewall.control_networks": networks})  # so every role is baked again
+    for vm in vms:
+        shop.ssh(vm, "sudo mkdir /run/thems-pending")
+    with shopping(shop):
+        assert (run := shop.start("provision", "--yes", platform=platform).wait(1500)).code == 0, run
+    assert not before & list_runs()
+    assert not any(shop.ssh(vm, "ls -d /run/thems-pending 2>/dev/null || true") for vm in vms)
+    shop.health()

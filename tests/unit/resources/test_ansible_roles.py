@@ -1,6 +1,7 @@
-"""Every notified Ansible handler exists. A playbook run would find a wrong name only after minutes."""
+"""Every notified Ansible handler exists, and runs after an interrupted play. A lab would show that after minutes."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from pathlib import Path
 from typing import Any
 
 import yaml
@@ -20,10 +21,25 @@ def notified(tasks: Any) -> Iterator[str]:
             yield from notified(task.get(part))
 
 
-def test_every_notified_handler_exists() -> None:
+def read_handlers() -> list[set[str]]:
+    """Return the name and the topics of each handler."""
     defined = [handler for path in ROLES.glob("*/handlers/main.yml") for handler in yaml.safe_load(path.read_text())]
-    handlers = {handler[key] for handler in defined for key in ("name", "listen") if key in handler}
-    tasks = {path: yaml.safe_load(path.read_text()) for path in ROLES.glob("*/tasks/*.yml")}
-    wanted = {name for found in tasks.values() for name in notified(found)} - {f"{{{{ {PASSED_ON} }}}}"}
+    topics = [one.get("listen", []) for one in defined]
+    return [{one["name"], *([to] if isinstance(to, str) else to)} for one, to in zip(defined, topics, strict=True)]
+
+
+def list_notified(paths: Iterable[Path]) -> set[str]:
+    return {name for path in paths for name in notified(yaml.safe_load(path.read_text()))} - {f"{{{{ {PASSED_ON} }}}}"}
+
+
+def test_every_notified_handler_exists() -> None:
+    wanted = list_notified(ROLES.glob("*/tasks/*.yml"))
     assert len(wanted) > 5, "this test finds too few handlers"
-    assert wanted <= handlers
+    assert wanted <= set().union(*read_handlers())
+
+
+def test_every_handler_of_a_bake_runs_when_an_interrupted_one_is_resumed() -> None:
+    per_vm = ("converge.yml", "store-ca.yml")
+    wanted = list_notified(path for path in ROLES.glob("*/tasks/*.yml") if not path.name.endswith(per_vm))
+    assert len(wanted) > 5, "this test finds too few handlers"
+    assert [names for names in read_handlers() if names & wanted and "Resume the bake" not in names] == []

@@ -5,6 +5,8 @@
     name: nginx
     state: restarted
     daemon_reload: true
+  when: balancer_cache_host | length > 0 or balancer_downloads
+  listen: Resume the bake
 
 - name: Reload HAProxy for the TLS certificate
   listen: Reload HAProxy for the staging password

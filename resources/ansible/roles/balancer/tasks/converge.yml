@@ -37,6 +37,13 @@
 - name: Install the CAs of object storage
   ansible.builtin.import_tasks: store-ca.yml
 
+- name: Reload HAProxy after an interrupted play, which may have installed these files
+  ansible.builtin.debug:
+    msg: An earlier play was interrupted.
+  changed_when: true
+  when: thems_earlier.changed | default(false)
+  notify: Reload HAProxy for the TLS certificate
+
 - name: Configure VIP failover
   ansible.builtin.import_role:
     name: vrrp

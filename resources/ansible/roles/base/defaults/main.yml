@@ -5,6 +5,8 @@ base_time_zone: Etc/UTC
 base_seal_commands: ""
 # The handler that files.yml notifies, if any.
 base_files_notify: []
+# The directory in which tasks note the changes that are not loaded yet (tasks/begin.yml). "": the play has none.
+base_pending: "{{ thems_pending | default('') }}"
 # Subject alternative names besides the VM's name and IP.
 base_certificate_names: []
 base_certificate_ips: []

@@ -6,6 +6,8 @@
 - name: Install the CA certificate, and create a key and CSR if renewal is due
   ansible.builtin.shell: |
     set -eu
+    pending='{{ base_pending }}'
+    marker=${pending:+$pending/$(basename "$PWD")-ca}
     cat > "$authority.new"
     chmod 0644 "$authority.new"
     old=
@@ -16,7 +18,9 @@
     cat "$authority.new" $old > "$authority.both"
     if cmp -s "$authority.both" "$authority"; then
       rm "$authority.both"
+      [ ! -e "$marker" ] || echo changed  # by an interrupted play
     else
+      [ -z "$marker" ] || [ ! -e "$certificate" ] || : > "$marker"
       chmod 0644 "$authority.both"
       sync "$authority.both"
       mv "$authority.both" "$authority"

@@ -3,10 +3,13 @@
 - name: Drop the old CA once all VMs present their new certificates
   ansible.builtin.shell: |
     set -eu
+    pending='{{ base_pending }}'
+    marker=${pending:+$pending/$(basename "$PWD")-ca}
     cmp -s "$authority.new" "$authority" && exit
     while [ $(($(date +%s) - $(stat -c %Y "$certificate"))) -lt {{ base_certificate_seen_s }} ]; do sleep 1; done
     cp "$authority.new" "$authority.only"
     sync "$authority.only"
+    [ -z "$marker" ] || : > "$marker"  # if this play is interrupted, certificate.yml has it loaded
     mv "$authority.only" "$authority"
     sync .
     echo changed

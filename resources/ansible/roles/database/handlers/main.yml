@@ -1,17 +1,20 @@
 - name: Reload the database's units
   ansible.builtin.systemd_service:
     daemon_reload: true
+  listen: Resume the bake
 
 - name: Restart clustercheck
   ansible.builtin.systemd_service:
     name: clustercheck.service
     state: stopped
     daemon_reload: true
+  listen: Resume the bake
 
 - name: Restart the binlog archiver
   ansible.builtin.command: systemctl try-restart thems-binlog.service # noqa: command-instead-of-module
   changed_when: true
   failed_when: false # on a new VM, systemd does not know the unit yet
+  listen: Resume the bake
 
 # A stopped member reads them at its start. MariaDB 11.8 has a variable for each provider option, and rejects changes to
 # wsrep_provider_options.

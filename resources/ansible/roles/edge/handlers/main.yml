@@ -4,9 +4,12 @@
     systemctl daemon-reload
     [ -e "{{ edge_run }}/nginx.pid" ] && nginx -t && systemctl reload nginx || systemctl restart nginx
   changed_when: true
+  listen: Resume the bake
 
 - name: Restart PowerDNS  # the other edges serve DNS meanwhile
   ansible.builtin.systemd_service:
     name: pdns
     state: restarted
     daemon_reload: true
+  when: edge_servers | length > 0
+  listen: Resume the bake

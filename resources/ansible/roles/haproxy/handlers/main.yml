@@ -3,3 +3,4 @@
     name: haproxy
     state: reloaded
     daemon_reload: true
+  listen: Resume the bake

@@ -21,10 +21,10 @@
     tasks_from: drop-old-ca
   vars: *certificate
 
-- name: Reload HAProxy if the certificates changed # noqa: command-instead-of-module (HAProxy may not run yet)
+- name: Reload HAProxy for new certificates, or after an interrupted play # noqa: command-instead-of-module (it may not run yet)
   ansible.builtin.command: systemctl try-reload-or-restart haproxy.service
   changed_when: true
-  when: (base_request.stdout ~ base_only.stdout | default('')) | length > 0
+  when: (base_request.stdout ~ base_only.stdout | default('')) | length > 0 or thems_earlier.changed | default(false)
 
 # VMs that recorded a different time, such as the previous log server's, resend their spool files.
 - name: Record the time of the first start

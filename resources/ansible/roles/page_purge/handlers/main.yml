@@ -3,3 +3,4 @@
     name: thems-purge
     state: restarted
     daemon_reload: true
+  listen: Resume the bake

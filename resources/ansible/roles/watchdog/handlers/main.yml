@@ -3,3 +3,4 @@
     systemctl daemon-reload
     systemctl try-restart thems-watch.service
   changed_when: true
+  listen: Resume the bake

@@ -3,3 +3,4 @@
     systemctl daemon-reload
     systemctl try-restart zabbix-agent2.service
   changed_when: true
+  listen: Resume the bake
