@@ -142,11 +142,15 @@ def test_an_edge_from_its_first_day_to_its_first_upgrade(shop: Shop, tmp_path: P
     assert certificate_at(shop, edge, authority) != before
     edge.says("sudo apt-get update -q")
     shop.run("os-upgrade", "edge", "--yes", platform=platform)
+    edge.says("sudo touch /run/reboot-required")  # as a run leaves it that is killed after the upgrade
+    assert ("upgrade", edge.name) in shop.run("os-upgrade", "edge", "--yes", platform=platform).steps
+    assert "reboot-required" not in edge.says("ls /run")
     assert visit(shop, edge, authority)[0] == 200
 
     document = yaml.safe_load(platform.read_text())
     document["edges"]["dns"] = None
     platform.write_text(yaml.safe_dump(document))
+    edge.says("sudo mkdir /run/thems-pending")  # as an interrupted play leaves it
     shop.run("provision", "edge", "--yes", platform=platform)
     assert not led_to(shop, edge, HERE), "it still serves the zone"
     assert visit(shop, edge, authority)[0] == 200

@@ -16,8 +16,9 @@ if TYPE_CHECKING:
 HEALTHY_STATUSES = (["200"], ["204"])
 CERTIFICATE = "/etc/thems-edge/shop.pem"
 STATUS = "http://127.0.0.1:8404/healthz"  # see the role's edge_status_port
+REBOOT_REQUIRED = "/run/reboot-required"  # Debian's marker; a reboot removes it
 # Prints the OS, the HTTP(S) listeners, the applied role and digest, whether HTTP and DNS are healthy, the origin's
-# latency and the certificate.
+# latency, whether a reboot is due, and the certificate.
 STATUS_SCRIPT = f"""
 . /etc/os-release
 echo "system $ID $VERSION_ID"
@@ -28,11 +29,13 @@ for name in $(sed -n 's/^zone "\\(.*\\)" .*/\\1/p' /etc/powerdns/named.conf 2>/d
 done
 [ -n "${{silent:-}}" ] || ! curl --silent --fail --max-time 5 --output /dev/null {STATUS} || echo serves
 [ ! -e /run/nginx/home ] || echo "home $(cat /run/nginx/home)"
+[ ! -e {REBOOT_REQUIRED} ] || echo reboot
 [ ! -e {CERTIFICATE} ] || sed -n '/BEGIN CERT/,/END CERT/p' {CERTIFICATE}
 """
 # Edges have no template, so they are upgraded in place. If an upgrade breaks one, traffic goes to the origin.
-UPGRADE = """
+UPGRADE = f"""
 set -e
+touch {REBOOT_REQUIRED}
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 apt-get -q -y -o DPkg::Lock::Timeout=300 -o DPkg::Use-Pty=0 -o Dpkg::Options::=--force-confold dist-upgrade >&2
 """
@@ -72,6 +75,7 @@ def read(output: str) -> Edge:
     return Edge(
         role, configured, "serves" in known, float(origin[0]) if origin else None, origin[1:] in HEALTHY_STATUSES,
         certificate, tuple(words[1] for words in rows if words[0] == "listens"), " ".join(known.get("system", [])),
+        needs_reboot="reboot" in known,
     )  # fmt: skip
 
 

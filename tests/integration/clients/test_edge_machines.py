@@ -84,3 +84,4 @@ def test_the_status_output_of_an_edge_is_parsed() -> None:
     assert (edge.role, edge.configured, edge.serves, edge.home_s, edge.known) == ("edge", "c0ffee", True, 0.081, True)
     assert edge.others == ("0.0.0.0:443",)
     assert not edge_machines.read(output.replace("204", "404")).known
+    assert [edge_machines.read(text).needs_reboot for text in (output, f"{output}reboot\n")] == [False, True]

@@ -31,6 +31,7 @@ class Edge:
     others: tuple[str, ...] = ()  # addresses at which a service listens on the web ports
     system: str = ""  # "debian 13"
     updates: int = 0  # upgradable packages; 0 if not queried
+    needs_reboot: bool = False  # to load upgraded packages
 
 
 @dataclass(frozen=True)
@@ -108,6 +109,8 @@ def _needed_actions(facts: Facts, wanted: str, edge: Edge, renewed: bool) -> dic
         found[Action.CONVERGE] = "it is not serving"
     if edge.updates:
         found[Action.UPGRADE] = f"{humanize.format_count(edge.updates, 'package')} to upgrade"
+    elif edge.needs_reboot:
+        found[Action.UPGRADE] = "it was not rebooted after its last upgrade"
     if renewed or (origin and (edge.certificate is None or edge.certificate.digest != origin.digest)):
         found[Action.ISSUE_CERTIFICATE] = "it needs the load balancers' certificate"
     return found

@@ -114,3 +114,9 @@ def test_validation_errors_name_the_invalid_edge_settings(platform: Platform) ->
         "edges", "edges.hosts.shop-web-1.address", "edges.hosts.shop-web-1.host_key", "edges.hosts.shop-web-1",
         "edges.origin", "edges.cache_gib",
     ]  # fmt: skip
+
+
+def test_an_upgrade_that_was_interrupted_before_the_reboot_is_finished(platform: Platform) -> None:
+    facts = seen(platform, us=replace(HEALTHY, needs_reboot=True))
+    assert [step.key for step in add_edge_steps(platform, facts, Plan(), [Action.UPGRADE]).steps] == ["upgrade us"]
+    assert add_edge_steps(platform, facts, Plan()) == Plan(), "provision reboots nothing"
