@@ -173,10 +173,14 @@ def expect_writer(bucket: str, text: bytes | None, site: str) -> None:
 
 
 def is_full_sync_due(marker: SyncMarker | None, now: float, zone: str) -> bool:
-    """Return whether there has been no full sync since the most recent `FULL_SYNC_HOUR`."""
+    """Return whether no full sync has succeeded since the most recent `FULL_SYNC_HOUR`.
+
+    One that failed is repeated: an incremental pass would not find the older binlog segments that it left out.
+    """
     here = datetime.fromtimestamp(now, ZoneInfo(zone))
     night = here.replace(hour=FULL_SYNC_HOUR, minute=0, second=0, microsecond=0)
-    return marker is None or marker.at < (night if night <= here else night - timedelta(days=1)).timestamp()
+    due_at = (night if night <= here else night - timedelta(days=1)).timestamp()
+    return marker is None or not marker.whole or marker.at < due_at
 
 
 def select_marker_bucket(store: Store) -> str:

@@ -66,6 +66,10 @@ def test_a_full_sync_is_due_once_a_night() -> None:
     assert is_full_sync_due(note, NIGHT + 6 * 3600, "America/New_York")
 
 
+def test_a_full_sync_that_left_objects_out_is_repeated() -> None:
+    assert is_full_sync_due(build_sync_marker([BucketResult("backups", 109, 99)], NIGHT + 60), NIGHT + 360, "UTC")
+
+
 def test_a_sync_marker_survives_a_round_trip() -> None:
     note = build_sync_marker([BucketResult("uploads", 7000, 7000), BucketResult("backups", 109, 109)], NIGHT)
     assert (note.there, note.objects, note.whole) == (7109, 7109, True)
