@@ -10,6 +10,7 @@ from typing import Any
 from thems_jobs.clients.backups.journal import TAMPER, Entry, Journal
 from thems_jobs.clients.mysql.connection import NO_SUCH_TABLE
 from thems_jobs.clients.mysql.shop_database import DatabaseError, ShopDatabase
+from thems_jobs.core.facts import Facts
 from thems_jobs.core.humanize import format_count
 from thems_jobs.core.monitoring.problems import Finding, Problem, Unchecked
 from thems_jobs.core.plan import Refusal
@@ -17,6 +18,7 @@ from thems_jobs.core.record import ImportPhase, Record
 from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.roles.database.orders import PREFIX_QUERY
 from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.shop.deploy import has_other_release
 from thems_jobs.core.tamper.baseline import (
     CHANGE_ID,
     SCRIPT,
@@ -61,10 +63,11 @@ def validate(platform: Platform, accepted: Collection[str] = ()) -> list[str]:
     return errors + [f"--accept: found {text!r}, expected the ID of a change, such as 3fa85f64." for text in wrong]
 
 
-def check(platform: Platform, clients: Clients, record: Record, memory: Path) -> Result | None:
+def check(platform: Platform, clients: Clients, record: Record, memory: Path, is_mixed: bool = False) -> Result | None:
     """Compare the shop with its baseline, and store the result if it is new. None: there is no shop to check yet.
 
     The file `memory` has the time of this host's last check, which only narrows the period of a change.
+    `is_mixed`: not all web servers have the record's release yet, so the checkout page may not show its scripts.
     Raise ThemsError if the database or the backups' storage cannot be read.
     """
     imported, release, now = record.imported, record.delivered.release, clients.clock.now()
@@ -79,6 +82,8 @@ def check(platform: Platform, clients: Clients, record: Record, memory: Path) ->
     if settings is None:
         raise Transient("the shop's database", f"it has no WordPress with the table prefix {prefix}.")
     scripts, gap = _read_checkout(platform, clients, record, path)
+    if is_mixed and stored and stored.release != release:
+        gap = gap or "not all web servers have activated the new release"
     before = stored or Baseline(shop, prefix, release, settings, has_scripts=False, checked_at=now)
     before = replace(before, checked_at=max(before.checked_at, _recall(memory)))
     in_database = _read_stored_scripts(platform, prefix) if scripts and (gap or release != before.release) else ()
@@ -185,10 +190,10 @@ def describe_result(result: Result, zone: str) -> tuple[str, tuple[Refusal, ...]
     return f"No suspicious change{' in the database' if gap else ''}.{gap}", ()
 
 
-def list_findings(platform: Platform, clients: Clients, record: Record, memory: Path) -> list[Finding]:
+def list_findings(platform: Platform, clients: Clients, facts: Facts, memory: Path) -> list[Finding]:
     """Check the shop, and return a problem for each open change, and one if no check has succeeded for an hour."""
     try:
-        result = check(platform, clients, record, memory)
+        result = check(platform, clients, facts.known_record, memory, has_other_release(facts))
         found, gap = _list_problems(result.baseline, platform.time_zone) if result else [], result.gap if result else ""
     except ThemsError as error:
         found, gap = [Unchecked("tamper")], str(error)

@@ -165,7 +165,7 @@ def observe_job(
     if previous is None and parameters.scheduled and not parameters.changed:
         clients.proxmox.fetch_resources()  # also finds the record
         record = clients.read_record()
-        if isinstance(record, Record) and deploy.is_deployed(record, parameters.lock.release):
+        if isinstance(record, Record) and deploy.is_deployed(record, parameters.lock.release, clients.clock.now()):
             return Facts(clients.clock.now(), record)
     facts = observe(platform, clients, previous, scope)
     if previous is not None:
@@ -180,7 +180,7 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     delivered, release = facts.known_record.delivered, parameters.lock.release
     if waiting := deploy.wait_for_import(facts.known_record, parameters.scheduled):
         return waiting
-    if not facts.machines and deploy.is_deployed(facts.known_record, release):
+    if not facts.machines and deploy.is_deployed(facts.known_record, release, facts.at):
         return Plan(finding=NOTHING_NEW, notes=parameters.waiting, warnings=parameters.warnings)
     if (release == delivered.undone or parameters.unfixed) and not parameters.force:
         rollback = deploy.plan(platform, facts, delivered.release, "the release was rolled back")

@@ -16,7 +16,7 @@ from thems_jobs.core.shop.lockfile import summarize_changes
 DATABASE = "database"  # target of the migration step
 VISITORS = "visitors"  # target of the step that watches live traffic for fatal errors
 ERROR_WATCH_S = 30.0  # after the last activation; confirmed fatal errors until then roll a new release back
-WATCH_WITHIN_S = 300.0  # a run resumed later than this after the deployment skips the watch, if all have switched
+WATCH_WITHIN_S = 7200.0  # after a deployment; the next hourly run catches up on an interrupted watch
 INSTALL_SLOT = "release"  # concurrency slot for uploading and unpacking archives
 INSTALLS_AT_ONCE = 4
 STEPS = (Action.UNPACK_RELEASE, Action.ACTIVATE_RELEASE)  # required on every web server
@@ -148,14 +148,18 @@ def add_error_watch(facts: Facts, release: str, rest: Plan) -> Plan:
     delivered = facts.known_record.delivered
     comes = bool(delivered.release) and any(step.action is Action.PUBLISH for step in rest.steps)
     is_switching = any(step.action is Action.ACTIVATE_RELEASE for step in rest.steps)
-    is_recent = is_switching or facts.at < delivered.since + WATCH_WITHIN_S
-    came = delivered.release == release and bool(delivered.since) and is_recent
+    is_due = _is_watch_due(delivered, facts.at) or (is_switching and bool(delivered.since))
+    came = delivered.release == release and is_due
     if not (comes or came) or rest.refusals:
         return rest
     # Independent of the activation steps: if one fails, the other web servers still serve the new release.
     after = frozenset(step.key for step in rest.steps if step.action is not Action.ACTIVATE_RELEASE)
     step = Step(Action.WATCH_ERRORS, VISITORS, after, note=release)
     return replace(rest, steps=(*rest.steps, step))
+
+
+def _is_watch_due(delivered: ReleaseState, now: float) -> bool:
+    return bool(delivered.since) and now < delivered.since + WATCH_WITHIN_S
 
 
 def _no_web_server_refusal(platform: Platform, facts: Facts, machines: list[Machine]) -> Refusal:
@@ -200,9 +204,17 @@ def mark_tested(delivered: ReleaseState, release: str, locks_s: float = 0.0) -> 
     return replace(delivered, tried=release, locks_s=locks_s)
 
 
-def is_deployed(record: Record, release: str) -> bool:
-    """Return whether `release` is current and no run is active or unfinished."""
-    return record.delivered.release == release and not (record.lease or record.approved or record.intents)
+def is_deployed(record: Record, release: str, now: float) -> bool:
+    """Return whether `release` is current and watched, and no run is active or unfinished. `now` is Unix time."""
+    is_unfinished = record.lease or record.approved or record.intents or _is_watch_due(record.delivered, now)
+    return record.delivered.release == release and not is_unfinished
+
+
+def has_other_release(facts: Facts) -> bool:
+    """Return whether a serving web server reports a release other than the platform's, as after a halted deployment."""
+    release = facts.known_record.delivered.release
+    serving = [get_installed(facts, name) for name, one in facts.machines.items() if one.phase is Phase.SERVING]
+    return any(seen and seen.current != release for seen in serving)
 
 
 def mark_published(delivered: ReleaseState, release: str, at: float = 0.0) -> ReleaseState:

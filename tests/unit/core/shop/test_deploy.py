@@ -53,7 +53,7 @@ def test_a_new_release_is_watched_for_errors_except_on_the_first_install() -> No
         facts = predict.predict_step(PLATFORM, facts, plan, step)
     assert done.count(Action.WATCH_ERRORS) == 1
     assert done[-1] == Action.WATCH_ERRORS
-    late = replace(facts.known_record, delivered=ReleaseState(NEW, OLD, since=facts.at - 600))
+    late = replace(facts.known_record, delivered=ReleaseState(NEW, OLD, since=facts.at - 86400))
     assert not planned(replace(facts, record=late)).steps, "a much later run does not start watching"
     first = planned(replace(with_releases(), record=Record()))
     assert Action.WATCH_ERRORS not in {step.action for step in first.steps}
@@ -116,6 +116,21 @@ def test_the_record_keeps_which_release_the_platform_has() -> None:
 
 def test_a_run_that_resumes_much_later_watches_the_servers_that_it_still_switches() -> None:
     facts = with_releases()
-    facts = replace(facts, record=Record(delivered=ReleaseState(NEW, OLD, since=facts.at - 600)))
+    facts = replace(facts, record=Record(delivered=ReleaseState(NEW, OLD, since=facts.at - 86400)))
     plan = deploy.add_error_watch(facts, NEW, deploy.plan(PLATFORM, facts, NEW, "new"))
     assert plan.steps[-1].action is Action.WATCH_ERRORS
+
+
+def test_the_next_hourly_run_watches_a_release_that_another_job_has_activated() -> None:
+    switched = InstalledReleases(NEW, frozenset({OLD, NEW}))
+    facts = with_releases(2, web_1=switched, web_2=switched)
+    facts = replace(facts, record=Record(delivered=ReleaseState(NEW, OLD, since=facts.at - 3600)))
+    assert not deploy.is_deployed(facts.known_record, NEW, facts.at)
+    plan = deploy.add_error_watch(facts, NEW, deploy.plan(PLATFORM, facts, NEW, "new"))
+    assert [step.action for step in plan.steps] == [Action.WATCH_ERRORS]
+    assert deploy.is_deployed(predict.predict_step(PLATFORM, facts, plan, plan.steps[0]).known_record, NEW, facts.at)
+
+
+def test_only_a_web_server_that_reports_another_release_counts_as_having_one() -> None:
+    assert not deploy.has_other_release(with_releases(web_2=Unknown("timed out")))
+    assert deploy.has_other_release(with_releases(web_2=InstalledReleases(NEW, frozenset({OLD, NEW}))))
