@@ -20,7 +20,7 @@
   ansible.builtin.debug:
     msg: An earlier play was interrupted.
   changed_when: true
-  when: thems_earlier.changed | default(false)
+  when: thems_earlier.changed | default(false) # noqa: no-handler
   notify: Resume the bake
 
 - name: Run the handlers before recording the role version

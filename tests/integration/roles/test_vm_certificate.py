@@ -98,17 +98,6 @@ def test_both_cas_are_trusted_until_the_run_after_a_rotation(folder: Path) -> No
     assert (folder / "ca.pem").read_text() == new
 
 
-def test_a_ca_that_an_interrupted_play_has_installed_is_loaded_by_the_next(folder: Path) -> None:
-    (pending := folder / "pending").mkdir()
-    certify(folder, thems_pending=str(pending), base_certificate_load="false")  # a first certificate needs no load
-    own = ["openssl", "req", "-x509", *NEW_KEY, "-days", "2", "-subj", "/CN=ours"]
-    subprocess.run([*own, "-keyout", "authority.key", "-out", "authority.pem"], cwd=folder, check=True)
-    with pytest.raises(AssertionError, match="Load both CAs"):
-        certify(folder, thems_pending=str(pending), base_certificate_load="false")
-    certify(folder, thems_pending=str(pending), base_certificate_load=f"cp {folder}/ca.pem {folder}/loaded.pem")
-    assert (folder / "loaded.pem").read_text().count("BEGIN CERTIFICATE") == 2
-
-
 def test_the_old_ca_is_dropped_at_the_end_of_a_rotation(folder: Path) -> None:
     """This also holds if no service needs a reload."""
     certify(folder)
@@ -143,3 +132,17 @@ def test_the_earliest_certificate_expiry_of_a_vm_is_reported(
     assert 824 * DAY_S < years < 826 * DAY_S
     (folder / "links" / "logs").symlink_to(folder / "authority.pem")
     assert 0 < fetch_earliest_expiry(ssh, ADDRESS) - time.time() < 3 * DAY_S
+
+
+@pytest.mark.parametrize("part", ["certificate", "drop-old-ca"])
+def test_the_next_play_loads_the_reduced_ca_bundle_of_an_interrupted_one(folder: Path, part: str) -> None:
+    certify(folder)
+    own = ["openssl", "req", "-x509", *NEW_KEY, "-days", "2", "-subj", "/CN=ours"]
+    subprocess.run([*own, "-keyout", "authority.key", "-out", "authority.pem"], cwd=folder, check=True)
+    certify(folder)
+    (pending := folder / "pending").mkdir()
+    earlier = {"base_request": {"stdout_lines": ["both"]}} if part == "drop-old-ca" else {}
+    with pytest.raises(AssertionError, match="non-zero return code"):
+        certify(folder, part=part, thems_pending=str(pending), base_certificate_load="false", **earlier)
+    certify(folder, thems_pending=str(pending), base_certificate_load=f"cp {folder}/ca.pem {folder}/loaded.pem")
+    assert (folder / "loaded.pem").read_text() == (folder / "authority.pem").read_text()

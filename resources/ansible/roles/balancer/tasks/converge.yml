@@ -41,7 +41,7 @@
   ansible.builtin.debug:
     msg: An earlier play was interrupted.
   changed_when: true
-  when: thems_earlier.changed | default(false)
+  when: thems_earlier.changed | default(false) # noqa: no-handler
   notify: Reload HAProxy for the TLS certificate
 
 - name: Configure VIP failover
