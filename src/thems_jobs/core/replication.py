@@ -30,6 +30,7 @@ DOWNLOADS_PREFIX = "woocommerce_uploads/"  # downloadable products, also stored 
 MAX_LAG_S = 600.0  # a pass begins every 45 s; this allows for a late build and the nightly full sync
 CLOCK_MARGIN_S = 3600.0  # an object's time is by the store's clock, and may be the start of its upload
 FULL_SYNC_HOUR = 2  # the daily full sync is due from this hour, in the platform's time zone
+RESYNC_S = 3600  # not sooner: a full sync holds up new binlog segments, and an object may fail every time
 
 
 @dataclass(frozen=True)
@@ -175,12 +176,12 @@ def expect_writer(bucket: str, text: bytes | None, site: str) -> None:
 def is_full_sync_due(marker: SyncMarker | None, now: float, zone: str) -> bool:
     """Return whether no full sync has succeeded since the most recent `FULL_SYNC_HOUR`.
 
-    One that failed is repeated: an incremental pass would not find the older binlog segments that it left out.
+    One that failed is repeated after RESYNC_S: incremental passes do not find the old binlog segments that it missed.
     """
     here = datetime.fromtimestamp(now, ZoneInfo(zone))
     night = here.replace(hour=FULL_SYNC_HOUR, minute=0, second=0, microsecond=0)
     due_at = (night if night <= here else night - timedelta(days=1)).timestamp()
-    return marker is None or not marker.whole or marker.at < due_at
+    return marker is None or marker.at < due_at or (not marker.whole and now >= marker.at + RESYNC_S)
 
 
 def select_marker_bucket(store: Store) -> str:

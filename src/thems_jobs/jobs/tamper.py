@@ -10,8 +10,8 @@ from typing import Any
 from thems_jobs.clients.backups.journal import TAMPER, Entry, Journal
 from thems_jobs.clients.mysql.connection import NO_SUCH_TABLE
 from thems_jobs.clients.mysql.shop_database import DatabaseError, ShopDatabase
-from thems_jobs.core.facts import Facts
 from thems_jobs.core.humanize import format_count
+from thems_jobs.core.job import RefreshScope
 from thems_jobs.core.monitoring.problems import Finding, Problem, Unchecked
 from thems_jobs.core.plan import Refusal
 from thems_jobs.core.record import ImportPhase, Record
@@ -35,6 +35,7 @@ from thems_jobs.core.times import format_time
 from thems_jobs.errors import ThemsError, Transient, UsageError
 from thems_jobs.ops.binlog_archive import get_backups
 from thems_jobs.ops.clients import Clients
+from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.shop.database import connect_as_shop
 
 QUERY_S = 20.0
@@ -63,11 +64,10 @@ def validate(platform: Platform, accepted: Collection[str] = ()) -> list[str]:
     return errors + [f"--accept: found {text!r}, expected the ID of a change, such as 3fa85f64." for text in wrong]
 
 
-def check(platform: Platform, clients: Clients, record: Record, memory: Path, is_mixed: bool = False) -> Result | None:
+def check(platform: Platform, clients: Clients, record: Record, memory: Path) -> Result | None:
     """Compare the shop with its baseline, and store the result if it is new. None: there is no shop to check yet.
 
     The file `memory` has the time of this host's last check, which only narrows the period of a change.
-    `is_mixed`: not all web servers have the record's release yet, so the checkout page may not show its scripts.
     Raise ThemsError if the database or the backups' storage cannot be read.
     """
     imported, release, now = record.imported, record.delivered.release, clients.clock.now()
@@ -82,8 +82,9 @@ def check(platform: Platform, clients: Clients, record: Record, memory: Path, is
     if settings is None:
         raise Transient("the shop's database", f"it has no WordPress with the table prefix {prefix}.")
     scripts, gap = _read_checkout(platform, clients, record, path)
-    if is_mixed and stored and stored.release != release:
-        gap = gap or "not all web servers have activated the new release"
+    if not gap and stored and stored.release != release:  # only the first reading accepts a new release's scripts
+        is_mixed = has_other_release(observe(platform, clients, None, RefreshScope(), roles=("web",)))
+        gap = "not all web servers have activated the new release" if is_mixed else ""
     before = stored or Baseline(shop, prefix, release, settings, has_scripts=False, checked_at=now)
     before = replace(before, checked_at=max(before.checked_at, _recall(memory)))
     in_database = _read_stored_scripts(platform, prefix) if scripts and (gap or release != before.release) else ()
@@ -190,10 +191,10 @@ def describe_result(result: Result, zone: str) -> tuple[str, tuple[Refusal, ...]
     return f"No suspicious change{' in the database' if gap else ''}.{gap}", ()
 
 
-def list_findings(platform: Platform, clients: Clients, facts: Facts, memory: Path) -> list[Finding]:
+def list_findings(platform: Platform, clients: Clients, record: Record, memory: Path) -> list[Finding]:
     """Check the shop, and return a problem for each open change, and one if no check has succeeded for an hour."""
     try:
-        result = check(platform, clients, facts.known_record, memory, has_other_release(facts))
+        result = check(platform, clients, record, memory)
         found, gap = _list_problems(result.baseline, platform.time_zone) if result else [], result.gap if result else ""
     except ThemsError as error:
         found, gap = [Unchecked("tamper")], str(error)

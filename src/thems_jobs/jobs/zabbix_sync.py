@@ -68,7 +68,7 @@ def run(
         known = zabbix.list_open_problems(platform.name)
         findings = confirm_new_problems(clients, facts, findings, known, lambda: check(observe()))
     if isinstance(facts.record, Record):  # a change needs no second look, which would delay its alert
-        findings += tamper.list_findings(platform, clients, facts, host.tamper_memory)
+        findings += tamper.list_findings(platform, clients, facts.record, host.tamper_memory)
     else:
         findings.append(Unchecked("tamper"))
     return changes, findings, report_findings(zabbix, platform.name, findings, clients.clock.now())

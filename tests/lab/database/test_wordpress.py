@@ -1,12 +1,15 @@
 """A WordPress shop on lab VMs: installed, updated while customers order, and rolled back."""
 
 import json
+import signal
 from urllib.parse import urlsplit
 
 import pytest
 
 from tests.lab.database_shop import DatabaseShop
+from tests.lab.shop import SCHEDULED, Run
 from tests.lab.wordpress_shop import Browser, edit, picture, releases, shopping, upload
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 
@@ -86,6 +89,32 @@ def test_an_update_is_tested_on_staging_and_rolled_back_while_customers_order(sh
     assert order["page"] == "an order"
     refused = shop.run("wordpress-update", "--yes", exit_code=4)
     assert "it was rolled back, and plugins/thems-shop would be deployed again" in " ".join(refused.said.split())
+
+
+@pytest.mark.nightly
+def test_a_killed_update_is_watched_by_the_next_hourly_run_and_raises_no_tamper_alert(shop: DatabaseShop) -> None:
+    shop.run("tamper")
+    (old,) = releases(shop)
+    edit(
+        shop,
+        "4.0.0",
+        """add_action('wp_head', fn() => print '<script src="https://new.example.net/a.js"></script>');""",
+    )
+
+    def kill(run: Run) -> None:
+        if run.steps[-1][0] == "activate-release":
+            run.send(signal.SIGKILL)
+
+    shop.start("wordpress-update", "--skip-staging", "--yes", on_step=kill).wait()
+    for vm in shop.tier("web"):  # as if the kill had come a moment earlier
+        shop.ssh(vm, f"sudo thems-release activate {old}")
+    eventually(lambda: "not all web servers" in shop.start("tamper").wait().said, "the lease does not expire", 300)
+    shop.run("scale", "--expire", "--yes")
+    assert old not in releases(shop)
+    assert "new.example.net" in Browser(shop).visit("GET", "/cart/").text
+    assert shop.run("tamper").report["message"] == "No suspicious change."
+    hourly = [[action for action, _ in shop.run(*SCHEDULED["hourly-update"]).steps] for _ in range(2)]
+    assert hourly == [["watch-errors"], []]
 
 
 @pytest.mark.nightly

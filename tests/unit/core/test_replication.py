@@ -66,8 +66,9 @@ def test_a_full_sync_is_due_once_a_night() -> None:
     assert is_full_sync_due(note, NIGHT + 6 * 3600, "America/New_York")
 
 
-def test_a_full_sync_that_left_objects_out_is_repeated() -> None:
-    assert is_full_sync_due(build_sync_marker([BucketResult("backups", 109, 99)], NIGHT + 60), NIGHT + 360, "UTC")
+def test_a_full_sync_that_left_objects_out_is_repeated_every_hour() -> None:
+    marker = build_sync_marker([BucketResult("backups", 109, 99)], NIGHT)
+    assert [is_full_sync_due(marker, NIGHT + later_s, "UTC") for later_s in (300, 3600)] == [False, True]
 
 
 def test_a_sync_marker_survives_a_round_trip() -> None:

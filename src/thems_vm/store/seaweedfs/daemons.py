@@ -146,10 +146,10 @@ def reload_cas(settings: Settings) -> Json:
     if not is_active():
         return {}
     changed_at = (THEMS / "ca.pem").stat().st_mtime
-    if get_start_time(get_main_pid("etcd")) <= changed_at:  # etcd reads CAs only at startup
+    if must_restart := get_start_time(get_main_pid("etcd")) <= changed_at:  # etcd reads CAs only at startup
         run("systemctl", "restart", "store@etcd.service")
     time.sleep(max(0.0, changed_at + 2 * REFRESH_S - time.time()))
-    return retry_until_healthy(expect_quorum, settings)
+    return retry_until_healthy(expect_quorum, settings) if must_restart else {}  # or it could block a repair
 
 
 def retry_until_healthy(action: Callable[[Settings], Json | None], settings: Settings) -> Json:
