@@ -216,6 +216,20 @@ def test_a_database_node_that_fails_the_canary_gets_its_old_packages_back(compar
     done(schedule, DATABASES)
 
 
+def test_a_failed_canary_keeps_no_new_packages_if_its_rollback_is_killed(compared: Callable[[str], None]) -> None:
+    compared("it does not keep up")
+    whole = begin_with_databases(Promotion.PENDING)
+    assert whole.run(DATABASES)
+    assert whole.last is not None
+    for index in sample(whole.last.writes[len(whole.last.writes) // 2 :], 6):
+        schedule = begin_with_databases(Promotion.PENDING)
+        assert schedule.run(DATABASES, Faults(kill_at=index, kill_how="after")) is None
+        schedule.clock.pass_by(TIMEOUTS.lease_s + 1)
+        assert schedule.run(DATABASES)
+        assert not any(vm.packages for vm in schedule.ours()), f"killed at call {index}"
+        assert promotion_of(schedule) == Promotion.REJECTED, f"killed at call {index}"
+
+
 def test_killed_during_a_database_upgrade_the_same_command_finishes() -> None:
     whole = begin_with_databases()
     done(whole, DATABASES)

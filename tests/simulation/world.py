@@ -617,7 +617,8 @@ class Machines:
         """Upgrade a VM to a template's packages, or roll back if `build` is ""."""
         vm = self._reached(name, address)
         self.world.before("shutdown", vm)  # services restart, which counts as a shutdown
-        vm.packages = (*vm.packages, build) if build else vm.packages[:-1]
+        if build not in vm.packages[-1:]:  # a resumed upgrade keeps its first rollback record, as in thems-packages
+            vm.packages = (*vm.packages, build) if build else vm.packages[:-1]
 
     def restart(self, name: str, address: str) -> None:
         vm, world = self._reached(name, address), self.world

@@ -113,6 +113,7 @@ class RunMemory:
     warm: bool = False  # it has been checked and warmed up since then
     prepared: bool = False  # it has downloaded the packages for its upgrade, or has a staging site's data
     packages: str = ""  # the template build that it was upgraded to in place
+    reverted: bool = False  # those packages were rolled back
     lost_versions: tuple[str, ...] = ()  # that the rollback of its packages could not restore, each with the reason
     returns: int = 0  # attempts to rejoin its cluster with new packages
     failures: int = 0  # of its steps with new packages

@@ -153,7 +153,7 @@ def revert(platform: Platform, clients: Clients, facts: Facts, step: Step) -> St
     done = clients.packages.revert(machine.name, machine.address)
     _restart(clients, machine, done)
     # The VM's stamp still names the previous build.
-    learned = {"packages": "", "warm": False, "lost_versions": tuple(done.lost)}
+    learned = {"packages": "", "reverted": True, "warm": False, "lost_versions": tuple(done.lost)}
     return StepResult(learned=learned, message=_describe_upgrade(done))
 
 

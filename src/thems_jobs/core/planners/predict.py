@@ -48,7 +48,7 @@ _LEARNED: Mapping[Action, Mapping[str, object]] = {
     Action.DEPLOY_STAGING: {"smoke_tested": True},
     Action.FAIL_BACK: {"failed_back": True},
     Action.DOWNLOAD_PACKAGES: {"prepared": True},
-    Action.REVERT_PACKAGES: {"packages": "", "warm": False},
+    Action.REVERT_PACKAGES: {"packages": "", "reverted": True, "warm": False},
     Action.AWAIT_SOAK: {"soak": PASSED},
     Action.AWAIT_LOGS: {"lines": LOGS_SHIPPED},
 }

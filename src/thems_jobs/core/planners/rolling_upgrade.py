@@ -361,15 +361,17 @@ def _plan_failback(facts: Facts, old: Machine) -> Plan:
 def _plan_package_revert(platform: Platform, facts: Facts, canary: Machine) -> Plan:
     """Return the steps until a failed stateful canary serves with its previous packages.
 
-    It is not held for examination, because the cluster needs it.
+    It is not held for examination, because the cluster needs it. Only this run knows that it has the new packages, so
+    the template is rejected after the rollback. If that is interrupted, the next run tries the canary again.
     """
     template, usages = facts.get_template(canary.tier), registry.compute_tier_usages(platform, facts)
     if canary.run.packages:
         steps = list(plan_package_change(platform, facts, usages, canary, Action.REVERT_PACKAGES))
     else:
         steps = list(plan_serving(platform, facts, usages, canary))
-    if template and template.promotion is Promotion.PENDING and canary.run.packages:
-        steps.append(Step(Action.REJECT, template.name))
+    if template and template.promotion is Promotion.PENDING and (canary.run.packages or canary.run.reverted):
+        reverts = frozenset(step.key for step in steps if step.action is Action.REVERT_PACKAGES)
+        steps.append(Step(Action.REJECT, template.name, reverts))
     remedy = "It has its previous packages again. Read its log and the report for what went wrong."
     if canary.run.lost_versions:
         remedy = (

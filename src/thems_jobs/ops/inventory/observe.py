@@ -403,7 +403,8 @@ def _after_task(
     remembered = RunMemory(
         clone_attempt=machine.run.clone_attempt, power_attempt=machine.run.power_attempt + (1 if error else 0),
         renewed=machine.run.renewed, warm=machine.run.warm, packages=machine.run.packages, data=machine.run.data,
-        reset=machine.run.reset, soak=machine.run.soak if machine.is_failed_canary else "",
+        reset=machine.run.reset, reverted=machine.run.reverted,
+        soak=machine.run.soak if machine.is_failed_canary else "",
     )  # fmt: skip
     return replace(
         seen, running=running, power=error if machine.power else "", clone="", run=remembered,
