@@ -80,6 +80,16 @@ def test_new_settings_take_effect_without_downtime(machine: WebMachine) -> None:
     assert machine.in_memory() == {release: {"index.php"}}
 
 
+@pytest.mark.parametrize("is_switch", [False, True])
+def test_a_swap_that_was_killed_halfway_is_finished(machine: WebMachine, is_switch: bool) -> None:
+    machine.install(release := machine.make(index=PAGE))
+    live, standby = machine.shop / "current.sock", machine.shop / "next.sock"
+    live.unlink()
+    live.symlink_to(serving := standby.readlink())
+    machine.do(*(("switch", release, "--known") if is_switch else ("renew",)))
+    assert live.readlink() != standby.readlink() == serving
+
+
 def test_renew_starts_php_fpm_on_a_new_vm(machine: WebMachine) -> None:
     machine.stop()
     machine.do("renew")

@@ -34,6 +34,7 @@ WARMUP_PAGES = ("/", "/shop/", "/cart/", "/checkout/", "/my-account/", "/wp-json
 
 def reload_php(_arguments: Namespace) -> Json:
     """Reload PHP's settings without downtime: swap to a restarted instance while the old one finishes its requests."""
+    _finish_swap()
     restart_php(STANDBY_PHP)
     prepare(CURRENT.resolve())
     swap()
@@ -43,6 +44,7 @@ def reload_php(_arguments: Namespace) -> Json:
 
 def prepare(folder: Path) -> None:
     """Prepare the standby instance for a release: clear other releases from OPcache, and warm it with common pages."""
+    _finish_swap()
     set_link(NEXT, folder)
     if set(read_opcache(STANDBY_PHP)["files"]) - {folder.name}:
         restart_php(STANDBY_PHP)
@@ -71,6 +73,12 @@ def swap() -> None:
     live, other = LIVE_PHP.readlink(), STANDBY_PHP.readlink()
     set_link(LIVE_PHP, other)
     set_link(STANDBY_PHP, live)
+
+
+def _finish_swap() -> None:
+    """Point the standby link to the other instance if a killed `swap` has left both on the live one."""
+    if (live := LIVE_PHP.readlink()) == STANDBY_PHP.readlink():
+        set_link(STANDBY_PHP, live.with_stem("shop-2" if live.stem == "shop-1" else "shop-1"))
 
 
 def restart_php(php: Path, *options: str) -> None:
