@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
 EVERYWHERE = {"ssh.service", "rsyslog.service", "thems-heal.service", "thems-room.timer"}
 SERVICES = {
-    "balancer": {"haproxy.service", "keepalived.service", "nginx.service"},
+    "balancer": {"haproxy.service", "keepalived.service", "nginx.service", "thems-purge.service"},
     "web": {
         "apache2.service",
         "php-fpm.service",

@@ -107,7 +107,7 @@ def test_a_killed_update_is_watched_by_the_next_hourly_run_and_raises_no_tamper_
 
     shop.start("wordpress-update", "--skip-staging", "--yes", on_step=kill).wait()
     for vm in shop.tier("web"):  # as if the kill had come a moment earlier
-        shop.ssh(vm, f"sudo thems-release activate {old}")
+        shop.ssh(vm, f"sudo thems-release switch {old} --known")
     eventually(lambda: "not all web servers" in shop.start("tamper").wait().said, "the lease does not expire", 300)
     shop.run("scale", "--expire", "--yes")
     assert old not in releases(shop)

@@ -159,6 +159,7 @@ LOWEST = (
     "parameters",
     "notes",
     "notify",
+    "progress",
     "prompts",
     "signals",
 )  # these import no command and nothing that runs one
