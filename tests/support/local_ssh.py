@@ -13,7 +13,7 @@ def connect_locally(home: Path, monkeypatch: pytest.MonkeyPatch, address: str, p
     edits = "; ".join(f"s#{remote}#{local}#g" for remote, local in paths.items())
     ssh = f"""for last; do :; done; exec sh -c "$(printf %s "$last" | sed '{edits}')\""""
     (home / "bin").mkdir()
-    for name, text in {"ssh": ssh, "sudo": 'exec "$@"', "systemctl": ""}.items():
+    for name, text in {"ssh": ssh, "sudo": '[ "$1" != -n ] || shift; exec "$@"', "systemctl": ""}.items():
         (home / "bin" / name).write_text(f"#!/bin/sh\n{text}\n")
         (home / "bin" / name).chmod(0o755)
     (home / "key").write_text("a key")

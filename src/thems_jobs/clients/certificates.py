@@ -7,6 +7,7 @@ control node's disk. The mTLS certificates are issued by the Ansible role `base`
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from cryptography import x509
@@ -21,16 +22,24 @@ if TYPE_CHECKING:
 FOLDER = "/etc/haproxy/certificates"
 FILE = f"{FOLDER}/shop.pem"
 TLS_ENABLED_FILE = "/etc/haproxy/thems/speaks"  # enables the redirect from HTTP to HTTPS
+NOT_LOADED = "/run/thems-certificate-not-loaded"  # exists until the reload has succeeded; a reboot loads it too
 # HAProxy loads every file in the directory except dotfiles. A reload drops no connections.
 INSTALL_SCRIPT = f"""
 set -e
 umask 077
 cat > {FOLDER}/.new
 sync {FOLDER}/.new
+touch {NOT_LOADED}
 mv {FOLDER}/.new {FILE}
 umask 022
 echo https > {TLS_ENABLED_FILE}
 systemctl reload haproxy
+rm -f {NOT_LOADED}
+"""
+INSPECT_SCRIPT = f"""
+[ -e {FILE} ] || exit 0
+[ ! -e {NOT_LOADED} ] || echo not-loaded
+sed -n '/BEGIN CERT/,/END CERT/p' {FILE}
 """
 DRILL_SUBJECT = "CN=thems-jobs DR drill"
 # The role `base` links every certificate issued by one of the platform's CAs into this directory.
@@ -70,12 +79,12 @@ def inspect_certificate(ssh: Ssh, name: str, address: str) -> Certificate | None
 
     Return None if it has none, or only that of a drill: browsers reject that, so a failover must replace it.
     """
-    command = ["sudo", "sh", "-c", f"test ! -e {FILE} || sed -n '/BEGIN CERT/,/END CERT/p' {FILE}"]
-    pem = _run_command(ssh, name, address, command)
+    output = _run_command(ssh, name, address, ["sudo", "sh", "-c", INSPECT_SCRIPT])
+    pem = output.removeprefix("not-loaded\n")
     try:
         if not pem or x509.load_pem_x509_certificate(pem.encode()).subject.rfc4514_string() == DRILL_SUBJECT:
             return None
-        return parse_certificate(pem.encode())
+        return replace(parse_certificate(pem.encode()), is_loaded=pem == output)
     except ValueError as error:
         raise StepFailed(name, f"{FILE} is not a valid certificate: {error}") from error
 

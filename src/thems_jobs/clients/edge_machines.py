@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from thems_jobs.clients.certificates import NOT_LOADED
 from thems_jobs.config.certificate_file import parse_certificate
 from thems_jobs.core.edges.edges import Edge
 from thems_jobs.errors import StepFailed, parsing_response
@@ -18,7 +19,7 @@ CERTIFICATE = "/etc/thems-edge/shop.pem"
 STATUS = "http://127.0.0.1:8404/healthz"  # see the role's edge_status_port
 REBOOT_REQUIRED = "/run/reboot-required"  # Debian's marker; a reboot removes it
 # Prints the OS, the HTTP(S) listeners, the applied role and digest, whether HTTP and DNS are healthy, the origin's
-# latency, whether a reboot is due, and the certificate.
+# latency, whether a reboot is due, and the certificate if nginx has loaded it.
 STATUS_SCRIPT = f"""
 . /etc/os-release
 echo "system $ID $VERSION_ID"
@@ -30,7 +31,7 @@ done
 [ -n "${{silent:-}}" ] || ! curl --silent --fail --max-time 5 --output /dev/null {STATUS} || echo serves
 [ ! -e /run/nginx/home ] || echo "home $(cat /run/nginx/home)"
 [ ! -e {REBOOT_REQUIRED} ] || echo reboot
-[ ! -e {CERTIFICATE} ] || sed -n '/BEGIN CERT/,/END CERT/p' {CERTIFICATE}
+[ ! -e {CERTIFICATE} ] || [ -e {NOT_LOADED} ] || sed -n '/BEGIN CERT/,/END CERT/p' {CERTIFICATE}
 """
 # Edges have no template, so they are upgraded in place. If an upgrade breaks one, traffic goes to the origin.
 UPGRADE = f"""
@@ -46,9 +47,11 @@ set -e
 umask 077
 cat > {CERTIFICATE}.new
 sync {CERTIFICATE}.new
+touch {NOT_LOADED}
 mv {CERTIFICATE}.new {CERTIFICATE}
 nginx -t
 systemctl reload nginx
+rm -f {NOT_LOADED}
 """
 
 

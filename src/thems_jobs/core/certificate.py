@@ -9,6 +9,7 @@ EXPIRY_WARNING_S = 14 * 86400  # remaining validity below which a warning is rai
 EXPIRY_CRITICAL_S = 3 * 86400  # remaining validity below which it is critical
 MTLS_VALIDITY_S = 825 * 86400  # equals the Ansible variable base_certificate_days
 MTLS_RENEW_BEFORE_S = 275 * 86400  # must be less than the Ansible variable base_certificate_left_days
+NOT_LOADED = "HAProxy has not loaded its new certificate"
 
 
 @dataclass(frozen=True)
@@ -19,6 +20,7 @@ class Certificate:
     ends_at: float
     digest: str
     began_at: float = 0.0
+    is_loaded: bool = True  # false from its installation until the server's reload has succeeded
 
     def covers(self, host: str) -> bool:
         """Return whether it is valid for a host name. A wildcard matches exactly one label (RFC 6125)."""
@@ -59,7 +61,15 @@ def certificates_due(held: Mapping[str, Certificate | None], names: Collection[s
             reasons[balancer] = f"its certificate expires in {format_duration(max(0.0, one.ends_at - now))}"
         elif last and one.digest != last.digest:
             reasons[balancer] = "another load balancer has a newer certificate"
+        elif not one.is_loaded:
+            reasons[balancer] = NOT_LOADED
     return reasons
+
+
+def find_source(held: Mapping[str, Certificate | None], names: Collection[str], now: float) -> str | None:
+    """Return a load balancer whose certificate file is current, so that none has to be issued; otherwise None."""
+    due = certificates_due(held, names, now)
+    return min((name for name in held if due.get(name) in (None, NOT_LOADED)), default=None)
 
 
 def is_renewal_due(ends_at: float, now: float) -> bool:

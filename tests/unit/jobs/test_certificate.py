@@ -13,7 +13,7 @@ from rich.text import Text
 from tests.support.fact_builders import seeing
 from tests.support.sample_platforms import AT, make_platform, sound_facts
 from thems_jobs.config.certificate_file import read_certificate
-from thems_jobs.core.certificate import Certificate, certificates_due
+from thems_jobs.core.certificate import Certificate, certificates_due, find_source
 from thems_jobs.core.facts import BackendList, Unknown
 from thems_jobs.core.plan import Plan
 from thems_jobs.core.planners.failover import drop_certificate_warning
@@ -98,6 +98,8 @@ def test_renewal_is_due_before_expiry_and_for_missing_domains() -> None:
     assert certificates_due({"a": fresh}, (*names, "m.example.com"), 0) == {
         "a": "its certificate does not cover m.example.com"
     }
+    assert find_source({"a": old, "b": fresh, "c": None}, names, 0) == "b"
+    assert find_source({"a": replace(fresh, is_loaded=False)}, names, 61 * day) is None
 
 
 @pytest.mark.parametrize(("days", "style"), [(20, ""), (10, "yellow"), (2, "bold red")])

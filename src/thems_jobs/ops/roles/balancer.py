@@ -13,7 +13,7 @@ from thems_jobs.clients.certificates import inspect_certificate
 from thems_jobs.clients.certificates import install as install_certificate
 from thems_jobs.config.certificate_file import read_certificate
 from thems_jobs.config.yaml_loader import read_text
-from thems_jobs.core.certificate import Certificate, certificates_due
+from thems_jobs.core.certificate import Certificate, find_source
 from thems_jobs.core.facts import BackendList, Facts, Machine, Phase
 from thems_jobs.core.job import RefreshScope
 from thems_jobs.core.machines.identity import find_tier, get_address
@@ -268,15 +268,15 @@ def copy_backend_list(platform: Platform, clients: Clients, facts: Facts, balanc
         view = facts.get(BalancerFacts).not_serving.get(balancer.name)
         gone = {name: ("", None) for name in view.servers if name not in table} if isinstance(view, BackendList) else {}
         clients.balancers.set_backends({balancer.name: balancer.address}, {**gone, **table}, least_serving=0)
-        _copy_peer_certificate(platform, clients, facts, balancer)
+        _copy_current_certificate(platform, clients, facts, balancer)
 
 
 def issue_certificate(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Install the public certificate on a load balancer: a peer's if it is current, or a new one from the ACME CA."""
+    """Install the public certificate on a load balancer: a current one that exists, or a new one from the ACME CA."""
     https = platform.balancing.https
     acme = https.acme if https else None
     assert acme  # noqa: S101 - otherwise there is no such step
-    if not _copy_peer_certificate(platform, clients, facts, facts.machines[step.target]):
+    if not _copy_current_certificate(platform, clients, facts, facts.machines[step.target]):
         from thems_jobs.clients.acme import request_certificate  # slow to import
 
         pem = request_certificate(acme, list_certificate_domains(platform))
@@ -284,17 +284,15 @@ def issue_certificate(platform: Platform, clients: Clients, facts: Facts, step: 
     return {}
 
 
-def _copy_peer_certificate(platform: Platform, clients: Clients, facts: Facts, balancer: Machine) -> bool:
-    """Copy a current certificate from another load balancer. Return whether there was one."""
+def _copy_current_certificate(platform: Platform, clients: Clients, facts: Facts, balancer: Machine) -> bool:
+    """Install a current certificate that any load balancer has. Return whether there was one."""
     https, held = platform.balancing.https, facts.get(BalancerFacts).certificates
     if https is None or not https.acme:  # Ansible installs a certificate from a file
         return False
-    others = held.keys() - certificates_due(held, list_certificate_domains(platform), facts.at).keys() - {balancer.name}
-    for name in sorted(others):
-        pem = fetch_certificate(clients.ssh, name, facts.machines[name].address)
+    if source := find_source(held, list_certificate_domains(platform), facts.at):
+        pem = fetch_certificate(clients.ssh, source, facts.machines[source].address)
         install_certificate(clients.ssh, balancer.name, balancer.address, pem)
-        return True
-    return False
+    return source is not None
 
 
 def switch_over(platform: Platform, clients: Clients, facts: Facts, balancer: Machine) -> None:
