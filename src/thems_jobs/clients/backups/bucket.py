@@ -115,7 +115,7 @@ class Bucket:
 
     def remove(self, name: str) -> None:
         """Delete a backup and its metadata, unless Object Lock protects them."""
-        for kind in (METADATA_SUFFIX, BACKUP_SUFFIX):
+        for kind in (BACKUP_SUFFIX, METADATA_SUFFIX):  # what an interruption leaves is never listed again
             self._objects.remove(f"{name}{kind}")
 
     def list_files(self, prefix: str, start: str) -> list[str]:
