@@ -1,7 +1,7 @@
 """Offsite replication of object storage: comparison with the replica, the delete limit, and the run's result."""
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from datetime import datetime, timedelta
 from zoneinfo import ZoneInfo
@@ -11,9 +11,11 @@ from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.plan import Refusal
 from thems_jobs.core.roles.database.archive import format_folder
 from thems_jobs.core.roles.database.members import get_cluster_config
+from thems_jobs.core.roles.database.retention import list_superseded, retention_policy
 from thems_jobs.core.roles.store import get_binlog_prefix
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.store import Store
+from thems_jobs.core.shop.history import ARCHIVE_NAME, RETAINED_IN_BUCKET
 from thems_jobs.errors import Refused
 
 METADATA_PREFIX = "thems-copy/"  # key prefix of thems-jobs' own objects, which are never replicated
@@ -194,14 +196,24 @@ def sort_buckets(store: Store) -> list[str]:
     return sorted(store.buckets, key=lambda name: (store.buckets[name].public, name))
 
 
-def list_expired_binlogs(platform: Platform, source: Listing, extra: Iterable[str], now: float) -> set[str]:
-    """Return the binlog segments that retention has removed from the source. No limit applies to their deletion.
+def list_expired(platform: Platform, source: Listing, extra: Collection[str], now: float) -> set[str]:
+    """Return the objects of `extra` that retention has removed from the source. No limit applies to their deletion.
 
-    They are older than the daily backups and than all segments of the source, which must have some.
+    They are backups, binlog segments and release archives, of which the source still has all that retention keeps.
     """
-    cluster, prefix = get_cluster_config(platform), get_binlog_prefix(platform)
+    has_releases = sum(bool(ARCHIVE_NAME.fullmatch(name)) for name in source) >= RETAINED_IN_BUCKET
+    releases = {name for name in extra if has_releases and ARCHIVE_NAME.fullmatch(name)}
+    cluster = get_cluster_config(platform)
+    if not (cluster and cluster.backup):
+        return releases
+    policy = retention_policy(cluster.backup)
+    backups = list_superseded(extra, source, f"{platform.name}-{cluster.tier}-", policy)
+    return releases | backups | _list_expired_binlogs(get_binlog_prefix(platform), policy.daily, source, extra, now)
+
+
+def _list_expired_binlogs(prefix: str, days: int, source: Listing, extra: Iterable[str], now: float) -> set[str]:
+    """Return the segments that are older than the daily backups and than all of the source, which must have some."""
     first = min((name for name in source if name.startswith(prefix)), default="")
-    days = cluster.backup.keep_daily if cluster and cluster.backup else 0
     end = min(first, prefix + format_folder(now - max(0, days - 1) * 86400))
     return {name for name in extra if name.startswith(prefix) and name < end}
 
@@ -246,14 +258,14 @@ class ReplicationResult:
 
 
 def merge_bucket_results(before: Sequence[BucketResult], now: Sequence[BucketResult]) -> list[BucketResult]:
-    """Return the results of the latest pass, with the copy and delete counts of the earlier ones added."""
+    """Return the results of the latest pass, with the earlier ones' copies, deletions and protection gaps added."""
     done = {one.bucket: one for one in before}
-    return [
-        replace(one, copied=one.copied + done[one.bucket].copied, deleted=one.deleted + done[one.bucket].deleted)
-        if one.bucket in done
-        else one
-        for one in now
-    ]
+
+    def merge(new: BucketResult, old: BucketResult) -> BucketResult:
+        counts = replace(new, copied=new.copied + old.copied, deleted=new.deleted + old.deleted)
+        return replace(counts, unguarded=new.unguarded or old.unguarded)  # only a full sync looks for a gap
+
+    return [merge(one, done[one.bucket]) if one.bucket in done else one for one in now]
 
 
 def summarize_replication(results: Sequence[BucketResult], everything: bool, back: bool = False) -> ReplicationResult:

@@ -4,7 +4,7 @@ Each pass lists both sides and copies the differences, so an interrupted run is 
 take the run lock, because other runs do not depend on what it changes. Only the replica's writer changes it.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -20,6 +20,7 @@ from thems_jobs.core.facts import Unknown
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.replication import BucketResult, Listing, ReplicationResult, SyncMarker
 from thems_jobs.core.roles.database.facts import JOURNAL
+from thems_jobs.core.roles.database.retention import RetentionPolicy, list_superseded
 from thems_jobs.core.roles.store import get_binlog_prefix, get_store_cluster, list_endpoints
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.store import Store
@@ -72,7 +73,7 @@ def validate(platform: Platform, parameters: Parameters = Parameters()) -> list[
 
 
 def replicate(platform: Platform, options: Parameters, clock: Clock, for_s: float = 0.0) -> ReplicationResult:
-    """Replicate and return the result. Repeat every PAUSE_S for `for_s` seconds, or until a pass has a problem.
+    """Replicate and return the result. Repeat every PAUSE_S for `for_s` seconds, or until a pass fails.
 
     The passes go on for as long as large objects are being copied.
     A dry run compares once and writes nothing. Raise Unreachable if either side is down, Refused if another site is the
@@ -95,9 +96,9 @@ def replicate(platform: Platform, options: Parameters, clock: Clock, for_s: floa
             return replication.summarize_dry_run(done, options.from_replica)
         summary = replication.summarize_replication(done, everything, options.from_replica)
         if (everything or this.scans) and summary.exit is not ExitCode.HALTED and not options.from_replica:
-            bucket = replication.select_marker_bucket(pair.store)
+            bucket = pair.store.select_scratch_bucket()
             pair.primary.overwrite_internal(bucket, replication.SYNCED_KEY, f"{int(began)}".encode())
-        is_over = summary.exit is not ExitCode.OK or began + PAUSE_S > until
+        is_over = summary.exit is ExitCode.HALTED or began + PAUSE_S > until
         if is_over and (summary.exit is ExitCode.HALTED or not background):
             return summary
         if this.scans and clock.now() - began > SLOW_PASS_S:  # a huge bucket must not hold up the binlog each time
@@ -138,7 +139,8 @@ def _replicate_once(this: Pass, is_first: bool) -> tuple[list[BucketResult], boo
     synced_at = (_read_synced_at(pair.primary, pair.store) or marker.at) if marker and marker.whole else 0.0
     for bucket in replication.sort_buckets(pair.store):  # the binlog first
         prefixes = None if everything else replication.recent_prefixes(pair.platform, bucket, now, since)
-        results.append(_replicate_bucket(this, bucket, prefixes, synced_at))
+        total = marker.buckets.get(bucket, 0) if marker and prefixes and "" not in prefixes else 0
+        results.append(_replicate_bucket(this, bucket, prefixes, synced_at, total))
     if not everything or options.from_replica or options.dry_run or this.stopping():
         return results, everything
     results = [
@@ -146,7 +148,7 @@ def _replicate_once(this: Pass, is_first: bool) -> tuple[list[BucketResult], boo
     ]
     if pair.replica.list_objects(marker_bucket, [replication.METADATA_PREFIX]) is not None:
         pair.expect_writer([marker_bucket])
-        _replicate_metadata(pair, marker_bucket)
+        replicate_metadata(pair, marker_bucket)
         text = replication.write_sync_marker(replication.build_sync_marker(results, now))
         pair.replica.write_internal(marker_bucket, replication.SYNC_MARKER_KEY, BytesIO(text), len(text))
     return results, everything
@@ -202,7 +204,8 @@ def fetch_replica_synced_at(store: Store, bucket: str, segment: str) -> float:
 
 
 def _read_synced_at(primary: ReplicationEndpoint, store: Store) -> float:
-    text = primary.read_internal(replication.select_marker_bucket(store), replication.SYNCED_KEY) or b""
+    buckets = store.select_scratch_bucket(), replication.select_marker_bucket(store)  # an earlier version's second
+    text = next(filter(None, (primary.read_internal(name, replication.SYNCED_KEY) for name in buckets)), b"")
     return float(text) if text.isdigit() else 0.0
 
 
@@ -223,8 +226,13 @@ def _list_sides(
     return {**at_source, **written}, at_target | {name: there[name] for name in written.keys() & there.keys()}
 
 
-def _replicate_bucket(this: Pass, bucket: str, prefixes: Sequence[str] | None, since: float) -> BucketResult:
-    """Replicate the objects of one bucket that `_list_sides` selects. The replica was complete at `since`, unless 0."""
+def _replicate_bucket(
+    this: Pass, bucket: str, prefixes: Sequence[str] | None, since: float, total: int
+) -> BucketResult:
+    """Replicate the objects of one bucket that `_list_sides` selects. The replica was complete at `since`, unless 0.
+
+    If those are only this month's uploads, `total` is the bucket's number of objects, for the delete limit.
+    """
     pair, options, binlogs = this.pair, this.options, get_binlog_prefix(this.pair.platform)
     source, target = (pair.replica, pair.primary) if options.from_replica else (pair.primary, pair.replica)
     earlier_failures, earlier_copies = _collect_background(this, bucket)  # before the listing, which then has them
@@ -243,11 +251,7 @@ def _replicate_bucket(this: Pass, bucket: str, prefixes: Sequence[str] | None, s
         other = [name for name in other if at_source[name].written_at > at_target[name].written_at]
     missing = {name: at_source[name].size for name in (*seen.missing, *other)}
     extra, held_back = {} if options.from_replica else dict.fromkeys(seen.extra, 0), 0
-    # Thousands of binlog segments and journal entries must not raise the limit for the few backups.
-    uncounted = (replication.METADATA_PREFIX, binlogs, binlogs.removesuffix("binlog/") + JOURNAL)
-    replicated = sum(not name.startswith(uncounted) for name in at_target)
-    limited = len(extra) - len(replication.list_expired_binlogs(pair.platform, at_source, extra, this.now))
-    if len(extra) > options.max_delete and limited and replication.exceeds_delete_limit(limited, replicated):
+    if len(extra) > options.max_delete and _needs_confirmation(this, extra, at_source, at_target, total):
         extra, held_back = {}, len(extra)
     in_sync = len(at_source) - len(missing)
     if options.dry_run:
@@ -268,6 +272,16 @@ def _replicate_bucket(this: Pass, bucket: str, prefixes: Sequence[str] | None, s
         bucket, len(at_source) - len(later), in_sync + copied, earlier_copies + copied, deleted, held_back,
         (*earlier_failures, *failures, *errors),
     )  # fmt: skip
+
+
+def _needs_confirmation(this: Pass, extra: Collection[str], at_source: Listing, at_target: Listing, total: int) -> bool:
+    """Return whether the deletions that retention does not explain exceed the delete limit."""
+    binlogs = get_binlog_prefix(this.pair.platform)
+    # Thousands of binlog segments and journal entries must not raise the limit for the few backups.
+    uncounted = (replication.METADATA_PREFIX, binlogs, binlogs.removesuffix("binlog/") + JOURNAL)
+    replicated = max(total, sum(not name.startswith(uncounted) for name in at_target))
+    limited = len(extra) - len(replication.list_expired(this.pair.platform, at_source, extra, this.now))
+    return replication.exceeds_delete_limit(limited, replicated)
 
 
 def _collect_background(this: Pass, bucket: str) -> Copies:
@@ -339,7 +353,7 @@ def _delete(source: ReplicationEndpoint, target: ReplicationEndpoint, bucket: st
         target.remove(bucket, name)
 
 
-def _replicate_metadata(pair: ReplicationPair, bucket: str) -> None:
+def replicate_metadata(pair: ReplicationPair, bucket: str) -> None:
     """Mirror the object metadata backups, which `backup` stores on the control node, to the replica."""
     cluster = get_store_cluster(pair.platform)
     folder = Path(cluster.metadata_backup_folder) if cluster and cluster.metadata_backup_folder else None
@@ -355,7 +369,7 @@ def _replicate_metadata(pair: ReplicationPair, bucket: str) -> None:
                 pair.replica.write_internal(
                     bucket, replication.METADATA_BACKUP_PREFIX + name, file, path.stat().st_size
                 )
-    gone = at_target.keys() - {replication.METADATA_BACKUP_PREFIX + name for name in kept}
-    if not replication.exceeds_delete_limit(len(gone), len(at_target)):  # a new control node has no backups yet
-        for name in gone:
-            pair.replica.remove(bucket, name)
+    # A new control node has none of the earlier backups. They stay until its own supersede them.
+    gone = {name.removeprefix(replication.METADATA_BACKUP_PREFIX) for name in at_target} - kept.keys()
+    for name in list_superseded(gone, kept, prefix, RetentionPolicy()):
+        pair.replica.remove(bucket, replication.METADATA_BACKUP_PREFIX + name)

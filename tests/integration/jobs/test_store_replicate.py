@@ -32,12 +32,22 @@ from thems_jobs.clock import Stopped, SystemClock
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.outcome import ExitCode
-from thems_jobs.core.replication import MAX_LAG_S, SITE_KEY, SYNCED_KEY, WRITER_KEY, ReplicationResult, SyncMarker
+from thems_jobs.core.replication import (
+    CLOCK_MARGIN_S,
+    MAX_LAG_S,
+    METADATA_BACKUP_PREFIX,
+    SITE_KEY,
+    SYNCED_KEY,
+    WRITER_KEY,
+    ReplicationResult,
+    SyncMarker,
+)
 from thems_jobs.core.roles.database.archive import format_folder
 from thems_jobs.core.schema.database import BackupConfig, Database
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.shop import Administrator, ShopConfig, Uploads
-from thems_jobs.core.schema.store import BucketConfig, Store
+from thems_jobs.core.schema.store import BucketConfig, Store, StoreCluster
+from thems_jobs.core.shop.history import RETAINED_IN_BUCKET
 from thems_jobs.core.shop.purge import PurgeResult
 from thems_jobs.errors import Refused, Unreachable
 from thems_jobs.jobs.purge import find_versions, purge_at, read
@@ -47,7 +57,9 @@ from thems_jobs.jobs.store_replicate import (
     fetch_sync_marker,
     fetch_synced_at,
     replicate,
+    replicate_metadata,
 )
+from thems_jobs.ops.replica_writer import ReplicationPair
 
 pytestmark = pytest.mark.timeout(300)
 BUCKETS = {
@@ -437,6 +449,96 @@ def test_the_lag_counts_from_the_last_pass_that_copied_everything(sites: Sites) 
     assert isinstance(later, float)
     assert later > first + 200
     assert len([*sites.old_s3.list_objects(sites.bucket, SYNCED_KEY, include_version=True)]) == 1
+
+
+def with_buckets(sites: Sites, **buckets: BucketConfig) -> Store:
+    """Return the old site's object storage with other buckets, whose names get a prefix, and create them."""
+    assert sites.old.store
+    assert sites.old.store.replica
+    store = replace(sites.old.store, buckets={f"{sites.bucket}-{name}": one for name, one in buckets.items()})
+    for endpoint in (store.endpoint, sites.old.store.replica.endpoint):
+        Buckets(store, endpoint).ensure(store.buckets)
+    return store
+
+
+def test_the_passes_leave_no_versions_in_a_bucket_with_object_lock(sites: Sites) -> None:
+    store = with_buckets(sites, backups=BucketConfig(object_lock_days=1), releases=BucketConfig())
+    site, (locked, _) = replace(sites.old, store=store), store.buckets
+    put(sites.old_s3, locked, SYNCED_KEY, b"1000")  # by an earlier version
+    assert fetch_synced_at(site) == 1000
+    replicate(site, Parameters(incremental=True), HastyClock(), for_s=200)
+    assert fetch_synced_at(site) != 1000
+    versions = [len([*sites.old_s3.list_objects(name, SYNCED_KEY, include_version=True)]) for name in store.buckets]
+    assert versions == [1, 1]
+
+
+def list_backup_files(prefix: str, days: Iterable[int]) -> set[str]:
+    return {f"{prefix}1-202612{day:02}T010000Z{suffix}" for day in days for suffix in (".tar.gz", ".json")}
+
+
+def test_what_retention_deletes_needs_no_confirmation(sites: Sites) -> None:
+    store = with_buckets(sites, backups=BucketConfig(), releases=BucketConfig())
+    backups, releases = store.buckets
+    settings = BackupConfig(bucket=backups, keep_daily=7, keep_weekly=0, keep_monthly=0)
+    site = replace(PLATFORM, database=Database(1000, cluster=replace(SETTINGS, backup=settings)), store=store)
+    archives = [f"{number:064x}.tar.gz" for number in range(RETAINED_IN_BUCKET + 5)]
+    for bucket, added in ((backups, list_backup_files("shop-db-", range(1, 11))), (releases, archives)):
+        for name in added:
+            put(sites.old_s3, bucket, name)
+
+    def remove(days: Iterable[int], old: Iterable[str]) -> list[str]:
+        """Delete backups and archives. Return the buckets in which the replica keeps them."""
+        for bucket, gone in ((backups, list_backup_files("shop-db-", days)), (releases, old)):
+            for name in gone:
+                sites.old_s3.remove_object(bucket, name)
+        run_at(site, incremental=True)
+        return [name for name in store.buckets if names(sites.replica, name) != names(sites.old_s3, name)]
+
+    assert remove([], []) == remove([1, 2, 3], archives[:5]) == []
+    assert remove([4, 5], archives[5:10]) == [backups, releases]
+
+
+def test_the_metadata_backups_in_the_replica_follow_their_retention(sites: Sites, tmp_path: Path) -> None:
+    assert sites.old.store
+    folder, prefix = tmp_path / "names", f"{sites.old.name}-store-"
+    folder.mkdir()
+    cluster = StoreCluster("store", "ca", "ca-key", metadata_backup_folder=str(folder))
+    pair = ReplicationPair(sites.old)
+    pair.platform = replace(sites.old, store=replace(sites.old.store, cluster=cluster))
+
+    def mirror(*days: int) -> set[str]:
+        """Return the replica's files, once the control node has the backups of these days."""
+        for path in folder.iterdir():
+            path.unlink()
+        for name in list_backup_files(prefix, days):
+            (folder / name).write_text("names")
+        replicate_metadata(pair, sites.bucket)
+        listed = sites.replica.list_objects(sites.bucket, METADATA_BACKUP_PREFIX)
+        return {str(one.object_name).removeprefix(METADATA_BACKUP_PREFIX) for one in listed}
+
+    assert mirror(*range(1, 21)) == mirror() == list_backup_files(prefix, range(1, 21)), "a new control node"
+    assert mirror(*range(6, 21)) == list_backup_files(prefix, range(6, 21))
+
+
+def test_the_delete_limit_counts_the_whole_bucket_in_a_pass_that_lists_only_this_month(sites: Sites) -> None:
+    month = time.strftime("%Y/%m", time.gmtime())
+    photo = [f"{month}/hat-{size}.jpg" for size in range(4)]
+    for name in (*photo, *(f"2019/01/{number}.jpg" for number in range(80))):
+        put(sites.old_s3, sites.bucket, name)
+    later = HastyClock(2 * CLOCK_MARGIN_S)  # no object counts as new any more
+    replicate(with_shop(sites), Parameters(), later)
+    for name in photo:
+        sites.old_s3.remove_object(sites.bucket, name)
+    assert "4 deleted" in replicate(with_shop(sites), Parameters(incremental=True), later).message
+
+
+def test_the_passes_go_on_while_deletions_wait_for_confirmation(sites: Sites) -> None:
+    for number in range(9):
+        put(sites.replica, sites.bucket, f"lost-{number}.jpg")
+    clock = HastyClock(between=lambda: put(sites.old_s3, sites.bucket, "later.jpg"))
+    result = replicate(sites.old, Parameters(incremental=True), clock, for_s=100)
+    assert (result.exit, len(result.refusals)) == (ExitCode.DEGRADED, 1)
+    assert "later.jpg" in names(sites.replica, sites.bucket)
 
 
 def test_the_replica_alone_tells_since_when_uploads_fail_although_the_binlog_arrives(sites: Sites) -> None:

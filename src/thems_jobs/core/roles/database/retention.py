@@ -1,6 +1,7 @@
 """Backup retention. A backup is deleted only when newer ones replace it, never because of its age alone."""
 
-from collections.abc import Callable, Sequence
+import re
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from itertools import accumulate
@@ -52,6 +53,28 @@ def expired_backups(backups: Sequence[Backup], policy: RetentionPolicy, now: flo
     for name, period in PERIODS.items():
         staying += _select_per_period(dated, period, getattr(policy, name))
     return [backup for backup in backups if backup not in staying]
+
+
+def list_superseded(gone: Iterable[str], kept: Iterable[str], prefix: str, policy: RetentionPolicy) -> set[str]:
+    """Return the files of `gone` that retention may have deleted: the backups in `kept` satisfy it without them.
+
+    It goes by file names alone. Those that are not of a backup whose name starts with `prefix` are ignored.
+    """
+    pattern = re.compile(rf"{re.escape(prefix)}\d+-(\d{{8}}T\d{{6}}Z)\..+")
+
+    def parse_times(names: Iterable[str]) -> dict[str, datetime]:
+        return {name: datetime.fromisoformat(found[1]) for name in names if (found := pattern.fullmatch(name))}
+
+    times = {at for name, at in parse_times(kept).items() if not name.endswith(".json")}
+
+    def is_superseded(at: datetime) -> bool:
+        newer = [one for one in times if one > at]
+        return len(newer) >= max(1, policy.latest) and all(
+            period(at) in map(period, times) or len({*map(period, newer)}) >= getattr(policy, name)
+            for name, period in PERIODS.items()
+        )
+
+    return {name for name, at in parse_times(gone).items() if is_superseded(at)}
 
 
 def _list_before_shrinking(dated: Sequence[Backup]) -> list[Backup]:

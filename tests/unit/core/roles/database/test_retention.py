@@ -1,10 +1,11 @@
 """Backup retention: daily backups for two weeks, weekly ones for two months, monthly ones for a year."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from itertools import pairwise
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as some
 
@@ -13,6 +14,7 @@ from thems_jobs.core.roles.database.retention import (
     RetentionPolicy,
     estimate_growth_bytes,
     expired_backups,
+    list_superseded,
     retention_policy,
 )
 from thems_jobs.core.schema.database import BackupConfig
@@ -116,3 +118,28 @@ def test_backups_of_an_emptied_source_do_not_replace_the_last_full_one_for_a_mon
         there = [one for one in there if one not in gone]
         sizes.append([one.size for one in there])
     assert (sizes[2], sizes[4], sizes[31], sizes[-1]) == ([990, 1000], [10, 10, 990], [10, 10, 990], [10, 10])
+
+
+def list_files(backups: Iterable[Backup]) -> set[str]:
+    names = [f"shop-db-3-{datetime.fromtimestamp(one.at, UTC):%Y%m%dT%H%M%SZ}" for one in backups]
+    return {name + suffix for name in names for suffix in (".tar.gz.age", ".json")}
+
+
+@pytest.mark.parametrize("keep", [KEEP, RetentionPolicy(2, 3, 0, 0)])
+def test_for_over_a_year_file_names_explain_what_retention_deletes(keep: RetentionPolicy) -> None:
+    there = list[Backup]()
+    for night in range(420):
+        there.append(copy(BEGIN + night * DAY, proved=night % 7 == 3))
+        gone = expired_backups(there, keep, there[-1].at)
+        there = [one for one in there if one not in gone]
+        assert list_superseded(list_files(gone), list_files(there), "shop-db-", keep) == list_files(gone), night
+
+
+def test_file_names_do_not_explain_the_loss_of_a_retained_backup() -> None:
+    there = after([BEGIN + night * DAY for night in range(420)])
+    for lost in ([one] for one in (*there[:15], *there[-10:])):  # between them, a monthly one may stand for its week
+        left = list_files(there) - list_files(lost)
+        assert not list_superseded(list_files(lost), left, "shop-db-", KEEP), lost
+    assert not list_superseded(list_files(there[14:]), list_files(there[:14]), "shop-db-", KEEP)
+    only_metadata = {name for name in list_files(there) if name.endswith(".json")}
+    assert not list_superseded(list_files(there) - only_metadata, only_metadata, "shop-db-", KEEP)
