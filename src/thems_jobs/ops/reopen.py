@@ -50,7 +50,7 @@ def observe_release(platform: Platform, clients: Clients, facts: Facts, at: floa
         return RecoveryFacts(found)
     try:
         open_release_archive(clients, facts, found.release).close()
-    except StepFailed:
+    except (StepFailed, Transient):
         return RecoveryFacts(is_lost=True)
     current = read_current(platform, backups.journal, facts.known_record.delivered)
     _, secrets = SiteFiles(platform.shop).read_cached_secrets()

@@ -1,6 +1,7 @@
 """The platform file's buckets on a real S3 server, and the permissions of each S3 user."""
 
 import io
+import os
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -15,10 +16,11 @@ from minio.versioningconfig import SUSPENDED, VersioningConfig
 from tests.support.s3_server import login, s3_server, store_in
 from tests.support.waiting import eventually
 from thems_jobs.clients.releases import Archives
-from thems_jobs.clients.releases.archives import RETAINED, RETAINED_IN_BUCKET
+from thems_jobs.clients.releases.archives import RETAINED
 from thems_jobs.clients.s3 import Buckets, Objects
 from thems_jobs.clients.s3.objects import is_locked_error
 from thems_jobs.core.schema.store import BucketConfig
+from thems_jobs.core.shop.history import RETAINED_IN_BUCKET
 from thems_jobs.errors import Transient
 
 pytestmark = pytest.mark.python313
@@ -125,6 +127,19 @@ def test_a_hundred_releases_leave_the_newest_and_those_that_the_platform_needs(e
     with archives.open(made[0]) or io.BytesIO() as first:  # as in a rollback
         assert first.read()
     assert {"notes.txt", "by-hand.tar.gz"} <= {str(found.object_name) for found in own.list_objects("shop")}
+
+
+@pytest.mark.parametrize("kept", [0, 100, -1])
+def test_a_truncated_download_of_a_release_is_not_cached(endpoint: str, tmp_path: Path, kept: int) -> None:
+    objects = Objects(store_in(tmp_path, cut=BucketConfig()), "cut", [f"http://{endpoint}"])
+    builder, agent = Archives(tmp_path / "builder", objects), Archives(tmp_path / "agent", objects)
+    release = builder.build([("index.php", os.urandom(1000))])
+    whole = (builder.folder / f"{release}.tar.gz").read_bytes()
+    agent.cache_archive(release, io.BytesIO(whole[:kept]))
+    assert not [*agent.folder.iterdir()]
+    builder.upload(release)
+    with agent.open(release) or io.BytesIO() as archive:
+        assert archive.read() == whole
 
 
 def test_objects_deleted_after_a_recovery_point_come_back(endpoint: str, tmp_path: Path) -> None:

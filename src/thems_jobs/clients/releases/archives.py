@@ -6,6 +6,7 @@ import gzip
 import hashlib
 import io
 import json
+import os
 import re
 import tarfile
 import tempfile
@@ -16,6 +17,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
+from thems_jobs.core.shop.history import ARCHIVE_NAME, RETAINED_IN_BUCKET
 from thems_jobs.errors import DISK_FULL_ERRNOS, StepFailed, ThemsError
 
 if TYPE_CHECKING:
@@ -25,9 +27,8 @@ if TYPE_CHECKING:
 COMPRESSION = 6  # gzip level; higher levels take three times as long and save 2 %
 COMPONENT_PATH = re.compile(r"wp-content/((?:plugins|themes)/[^/]+)/")
 LANGUAGES, SETTINGS = "wp-content/languages/", ".release.json"
-RETAINED, RETAINED_IN_BUCKET = 5, 20  # in the local cache and the bucket, besides those that are needed
+RETAINED = 5  # in the local cache, besides those that are needed
 NEW, NEW_S = ".new-", 86400.0  # prefix of temporary files, and the age at which they are deleted
-ARCHIVE_NAME = re.compile(r"([0-9a-f]{64})\.tar\.gz")
 
 
 class Archives:
@@ -63,6 +64,8 @@ class Archives:
             with tempfile.NamedTemporaryFile(dir=self.folder, prefix=NEW, delete=False) as file:
                 name = file.name
                 yield file
+                file.flush()
+                os.fsync(file.fileno())
         except OSError as error:
             if error.errno not in DISK_FULL_ERRNOS:
                 raise
@@ -130,25 +133,34 @@ class Archives:
         core = {name: data for name, data in found.get("wordpress", {}).items() if not f"{name}/".startswith(added)}
         return found | {"wordpress": core} if core else found
 
-    def cache_archive(self, release: str, content: Readable) -> IO[bytes]:
-        """Save a release's archive in the local cache and return it as an open file."""
+    def cache_archive(self, release: str, content: Readable) -> None:
+        """Save a release's archive in the local cache, unless it has another checksum, as after a broken transfer."""
         with self._create_file() as file:
             while data := content.read(1 << 20):
                 file.write(data)
-        Path(file.name).replace(self._path(release))
-        return self._path(release).open("rb")
+        with Path(file.name).open("rb") as archive:
+            is_intact = _has_checksum(archive, release)
+        if is_intact:
+            Path(file.name).replace(self._path(release))
+        else:
+            Path(file.name).unlink()
+
+
+def _has_checksum(archive: IO[bytes], release: str) -> bool:
+    with suppress(OSError, EOFError, zlib.error), gzip.GzipFile(fileobj=archive) as content:
+        return hashlib.file_digest(content, "sha256").hexdigest() == release
+    return False
 
 
 def read_release_settings(release: str, archive: IO[bytes]) -> dict[str, Any]:
     """Return a release's .release.json. Raise StepFailed unless the archive has the release's checksum."""
-    with suppress(OSError, EOFError, zlib.error), gzip.GzipFile(fileobj=archive) as content:
-        if hashlib.file_digest(content, "sha256").hexdigest() == release:
-            content.seek(0)
-            with tarfile.open(fileobj=content, mode="r|") as files:
-                file = next((files.extractfile(entry) for entry in files if entry.name == SETTINGS), None)
-                return dict(json.load(file)) if file else {}
-    remedy = "Rebuild it: thems-jobs wordpress-update --force"
-    raise StepFailed(f"release {release[:12]}", "its archive has another checksum.", remedy, "checksum-mismatch")
+    if not _has_checksum(archive, release):
+        remedy = "Rebuild it: thems-jobs wordpress-update --force"
+        raise StepFailed(f"release {release[:12]}", "its archive has another checksum.", remedy, "checksum-mismatch")
+    archive.seek(0)
+    with tarfile.open(fileobj=archive, mode="r|gz") as files:
+        file = next((files.extractfile(entry) for entry in files if entry.name == SETTINGS), None)
+        return dict(json.load(file)) if file else {}
 
 
 def _split_component_path(path: str) -> tuple[str, str]:

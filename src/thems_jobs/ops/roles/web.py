@@ -39,7 +39,7 @@ from thems_jobs.core.shop.deploy import (
     get_installed,
     list_machines_with_release,
 )
-from thems_jobs.errors import StepFailed, ThemsError
+from thems_jobs.errors import StepFailed, ThemsError, Transient
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.effects import Effects
 from thems_jobs.ops.monitoring.logs import fetch_page_latencies
@@ -261,17 +261,24 @@ def deploy_release(clients: Clients, facts: Facts, machine: Machine, release: st
 
 
 def open_release_archive(clients: Clients, facts: Facts, release: str) -> IO[bytes]:
-    """Open a release's archive from the release storage, or else from a web server. Raise StepFailed if it is lost."""
+    """Open a release's archive from the release storage, or else from a web server.
+
+    Raise Transient if the web servers that have it do not send all of it, and StepFailed if it is lost.
+    """
     if clients.archives is None:
         raise ValueError("release on a platform without a shop")
     if archive := clients.archives.open(release):
         return archive
-    for name in [
-        name for name in get_all_installed(facts) if (seen := get_installed(facts, name)) and release in seen.kept
-    ]:
+    installed = get_all_installed(facts)
+    sources = [name for name in installed if (seen := get_installed(facts, name)) and release in seen.kept]
+    for name in sources:
         with clients.releases.start_export(facts.machines[name].address, release) as export:
             if export.stdout:
-                return clients.archives.cache_archive(release, export.stdout)
+                clients.archives.cache_archive(release, export.stdout)
+        if archive := clients.archives.open(release):
+            return archive
+    if sources:
+        raise Transient(f"release {release[:12]}", f"its archive did not arrive intact from {' or '.join(sources)}.")
     raise StepFailed(
         f"release {release[:12]}", "it is neither in the release storage nor on a web server.",
         "Rebuild it: thems-jobs wordpress-update.", "release-failed",
