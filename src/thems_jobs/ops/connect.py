@@ -26,6 +26,8 @@ from thems_jobs.ops.ansible_vars import compute_config_digest
 from thems_jobs.ops.clients import Clients, DatabaseClients
 from thems_jobs.ops.fake_clients import FakeAnsible, FakeMachines, FakePages, FakeSsh
 
+METADATA_EXPORT_S = 3660.0  # `thems-store save-names` sends nothing until it has listed all objects, for up to an hour
+
 
 def open_clients(
     platform: Platform, base: Path, run_dir: Path, clock: Clock, logs: Path | None = None, shared: Clients | None = None
@@ -105,7 +107,8 @@ def _metadata_backups(platform: Platform, base: Path) -> Backups | None:
     cluster = get_store_cluster(platform)
     if cluster is None or not cluster.metadata_backup_folder:
         return None
-    return Backups(Folder(base / cluster.metadata_backup_folder), f"{platform.name}-{cluster.tier}-", RetentionPolicy())
+    folder = Folder(base / cluster.metadata_backup_folder)
+    return Backups(folder, f"{platform.name}-{cluster.tier}-", RetentionPolicy(), stalled_s=METADATA_EXPORT_S)
 
 
 def _log_backups(platform: Platform, base: Path) -> Backups | None:
