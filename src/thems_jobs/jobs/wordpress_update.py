@@ -272,10 +272,10 @@ def _test_release(platform: Platform, parameters: Parameters, clients: Clients, 
         return is_release_broken(environment, release)
 
     suspects = list_updated_components(old, new)
-    if not breaks(suspects):
+    if (culprit := bisect(suspects, breaks)) is None:
         return replace(done, error=Transient(failed.subject, f"{failed.detail} The failure was not reproducible."))
-    if suspects and not breaks(()):
-        _block_version(platform, clients, facts, format_component(new, bisect(suspects, breaks)), failed)
+    if culprit:
+        _block_version(platform, clients, facts, format_component(new, culprit), failed)
     return done
 
 

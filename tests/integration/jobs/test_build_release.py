@@ -147,6 +147,16 @@ def test_pre_releases_and_versions_newer_than_stable_are_not_used(site: Site, or
         site.lock()
 
 
+def test_a_withdrawn_version_stays_until_the_manifest_pins_an_older_one(site: Site, org: WordPressServer) -> None:
+    org.offer("plugins/woocommerce", "10.11.0", plugin("woocommerce", "10.11.0"))
+    deployed = site.lock()
+    org.stable["plugins/woocommerce"] = "10.10.0"
+    assert site.lock().release == deployed.release
+    assert "woocommerce stays at 10.11.0: it is no longer offered. To downgrade to 10.10.0" in site.builder.warnings[0]
+    site.path.write_text(LIST.replace("woocommerce: 10.*", "woocommerce: 10.10.0"))
+    assert site.lock().parts["plugins/woocommerce"].version == "10.10.0"
+
+
 def test_a_postponed_release_is_built_only_once(site: Site, org: WordPressServer) -> None:
     old = site.lock()
     org.offer("themes/storefront", "4.7", theme("Storefront", "4.7"))
@@ -246,6 +256,8 @@ def test_a_version_that_broke_a_release_is_blocked_until_a_newer_one_exists(site
     error = "PHP cannot parse 1 files: wp-content/plugins/woocommerce/x.php line 3: unexpected token"
     assert find_faulty_version(old, new, error) == "plugins/woocommerce 10.11.0"
     assert find_faulty_version(new, new, error) == "", "it is not new"
+    assert not find_faulty_version(old, new, f"WordPress database error: cannot reconnect to the writer ({error})")
+    assert find_faulty_version(old, new, f"WordPress database error: [Unknown column 'a'] SELECT a ({error})")
     assert find_faulty_version(old, new, error.replace("woocommerce", "our-checkout")) == "", (
         "in-house plugins are never blocked"
     )

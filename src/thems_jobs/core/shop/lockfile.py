@@ -12,6 +12,7 @@ from thems_jobs.core.shop.versions import sort_key
 
 BLOCKED_KEY, PHP, BEFORE = "left out", "php", "before"
 ROLLED_BACK_REASON = "its release was taken back"  # stored in lock files and compared: do not reword
+NO_WRITER = re.compile(r"WordPress database error: (?!\[)")  # from the drop-in db.php; a failed query is in brackets
 FILE = re.compile(r"wp-content/(plugins|themes)/([A-Za-z0-9_.+-]+)/")
 BUNDLED_KEY = "thems-jobs"  # the files that this package adds to every release
 BUNDLED_NAME = "release settings"  # its checksum also covers the list of plugins, the theme and the directories
@@ -151,9 +152,9 @@ def component_in_error(old: Lock, new: Lock, error: str) -> str:
 def find_faulty_version(old: Lock, new: Lock, error: str) -> str:
     """Return the new version that a PHP error points to, as `plugins/hats 2.1`, or "".
 
-    Local components are never returned: they must be fixed, not blocked.
+    Local components are never returned: they must be fixed, not blocked. Nor is one that only met a database failover.
     """
-    key = component_in_error(old, new, error)
+    key = "" if NO_WRITER.search(error) else component_in_error(old, new, error)
     return format_component(new, key) if key and "://" in new.parts[key].source else ""
 
 
@@ -177,12 +178,20 @@ def select_updates(old: Lock, new: Lock, taken: Collection[str]) -> Mapping[str,
     return {**new.parts, **back}
 
 
-def bisect(suspects: Sequence[str], fails: Callable[[Sequence[str]], bool]) -> str:
-    """Return the suspect that breaks the release, or "" if there are none. `fails` tests a release with a subset."""
+def bisect(suspects: Sequence[str], fails: Callable[[Sequence[str]], bool]) -> str | None:
+    """Return the suspect that broke a release; "" if it fails without them too, and None if it no longer fails.
+
+    `fails` tests it with a subset. The empty one is first, so that an outage that ends meanwhile is blamed on nobody.
+    """
+    fails_anyway = fails(())
+    if not (fails(suspects) if suspects else fails_anyway):
+        return None
+    if fails_anyway:
+        return ""
     while len(suspects) > 1:
         half = suspects[: len(suspects) // 2]
         suspects = half if fails(half) else suspects[len(half) :]
-    return suspects[0] if suspects else ""
+    return suspects[0]
 
 
 def describe_changes(old: Lock, new: Lock) -> tuple[str, ...]:

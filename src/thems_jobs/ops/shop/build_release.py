@@ -231,11 +231,26 @@ class ReleaseBuilder:
         for version in reversed(fitting[-MAX_CANDIDATES:]):
             reason = self._reason_to_wait(key, version, offered[version], core)
             if not reason:
+                self._refuse_downgrade(key, version, offered)
                 self.waiting += [f"{_name(key)} {waits}"] if waits else []
                 return self._known(key, version, offered[version]) or self._download(key, offered[version])
             waits = waits or f"{version} {reason}"
         unmet = _unmet(key, f"WordPress is {core or 'new'}", f"an eligible version; {waits}")
         raise Refused(unmet.reference, "the site manifest", str(unmet))
+
+    def _refuse_downgrade(self, key: str, version: str, offered: Mapping[str, str]) -> None:
+        """Raise Refused if `version` would replace a newer one only because its source no longer lists that.
+
+        The list may be stale, and the newer version may have migrated the database or fixed a vulnerability.
+        """
+        had = self.old.parts.get(key)
+        if had is None or had.version in offered or sort_key(had.version) <= sort_key(version):
+            return
+        is_wanted = allows(self.site.components[key].version, had.version)
+        has_same_source = had.source.rpartition("/")[0] == offered[version].rpartition("/")[0]
+        if is_wanted and has_same_source and f"{key} {had.version}" not in self.old.left_out:
+            detail = f"it is no longer offered. To downgrade to {version}, pin that version in the site manifest."
+            raise Refused("version-conflict", _name(key), detail)
 
     def _known(self, key: str, version: str, url: str) -> Locked | None:
         """Return this version's entry from the deployed lock or the last build, or None."""

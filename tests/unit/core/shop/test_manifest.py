@@ -148,7 +148,16 @@ def test_bisecting_finds_the_component_that_breaks_a_release_in_a_few_tests(coun
             return wrong in taken
 
         assert lockfile.bisect(suspects, breaks) == wrong
-        assert len(trials) <= 3
+        assert len(trials) <= 2 + 3, "none, all, and the halves"
+
+
+@pytest.mark.parametrize("suspects", [[], ["plugins/a"], ["plugins/a", "plugins/b", "plugins/c"]])
+@pytest.mark.parametrize("failures", range(6))
+def test_bisecting_blames_no_component_for_an_outage_whenever_it_ends(suspects: list[str], failures: int) -> None:
+    outage = iter([True] * failures)
+    assert not lockfile.bisect(suspects, lambda _: next(outage, False))
+    assert lockfile.bisect(suspects, lambda _: True) == ""
+    assert lockfile.bisect(suspects, lambda _: False) is None
 
 
 def test_unchanged_updated_and_new_components_pass_the_checksum_gate() -> None:
