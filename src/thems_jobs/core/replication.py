@@ -15,7 +15,6 @@ from thems_jobs.core.roles.database.retention import list_superseded, retention_
 from thems_jobs.core.roles.store import get_binlog_prefix
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.store import Store
-from thems_jobs.core.shop.history import ARCHIVE_NAME, RETAINED_IN_BUCKET
 from thems_jobs.errors import Refused
 
 METADATA_PREFIX = "thems-copy/"  # key prefix of thems-jobs' own objects, which are never replicated
@@ -191,24 +190,27 @@ def select_marker_bucket(store: Store) -> str:
     return sort_buckets(store)[0]
 
 
+def select_synced_bucket(platform: Platform, store: Store) -> str:
+    """Return the bucket for SYNCED_KEY: one without Object Lock, which would keep each version, and not the shop's."""
+    uploads = platform.shop.uploads if platform.shop else None
+    of_shop = (uploads.public_bucket, uploads.private_bucket) if uploads else ()
+    unlocked = (name for name in sort_buckets(store) if store.buckets[name].object_lock_days is None)
+    return next((name for name in unlocked if name not in of_shop), select_marker_bucket(store))
+
+
 def sort_buckets(store: Store) -> list[str]:
     """Return the names of the buckets, private ones first."""
     return sorted(store.buckets, key=lambda name: (store.buckets[name].public, name))
 
 
 def list_expired(platform: Platform, source: Listing, extra: Collection[str], now: float) -> set[str]:
-    """Return the objects of `extra` that retention has removed from the source. No limit applies to their deletion.
-
-    They are backups, binlog segments and release archives, of which the source still has all that retention keeps.
-    """
-    has_releases = sum(bool(ARCHIVE_NAME.fullmatch(name)) for name in source) >= RETAINED_IN_BUCKET
-    releases = {name for name in extra if has_releases and ARCHIVE_NAME.fullmatch(name)}
+    """Return the backups and binlog segments of `extra` that retention has removed from the source."""
     cluster = get_cluster_config(platform)
     if not (cluster and cluster.backup):
-        return releases
+        return set()
     policy = retention_policy(cluster.backup)
-    backups = list_superseded(extra, source, f"{platform.name}-{cluster.tier}-", policy)
-    return releases | backups | _list_expired_binlogs(get_binlog_prefix(platform), policy.daily, source, extra, now)
+    backups = list_superseded(extra, source, f"{platform.name}-{cluster.tier}-", policy, now)
+    return backups | _list_expired_binlogs(get_binlog_prefix(platform), policy.daily, source, extra, now)
 
 
 def _list_expired_binlogs(prefix: str, days: int, source: Listing, extra: Iterable[str], now: float) -> set[str]:
@@ -258,12 +260,12 @@ class ReplicationResult:
 
 
 def merge_bucket_results(before: Sequence[BucketResult], now: Sequence[BucketResult]) -> list[BucketResult]:
-    """Return the results of the latest pass, with the earlier ones' copies, deletions and protection gaps added."""
+    """Return the results of the latest pass, with the earlier ones' counts, and what only a full sync finds, added."""
     done = {one.bucket: one for one in before}
 
     def merge(new: BucketResult, old: BucketResult) -> BucketResult:
         counts = replace(new, copied=new.copied + old.copied, deleted=new.deleted + old.deleted)
-        return replace(counts, unguarded=new.unguarded or old.unguarded)  # only a full sync looks for a gap
+        return replace(counts, held_back=max(new.held_back, old.held_back), unguarded=new.unguarded or old.unguarded)
 
     return [merge(one, done[one.bucket]) if one.bucket in done else one for one in now]
 

@@ -4,7 +4,7 @@ Each pass lists both sides and copies the differences, so an interrupted run is 
 take the run lock, because other runs do not depend on what it changes. Only the replica's writer changes it.
 """
 
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -12,6 +12,7 @@ from functools import partial
 from io import BytesIO
 from pathlib import Path
 
+from thems_jobs.clients.releases.archives import ARCHIVE_NAME, RETAINED_IN_BUCKET
 from thems_jobs.clients.s3 import ReplicationEndpoint
 from thems_jobs.clients.s3.replication import SOURCE_ETAG_HEADER
 from thems_jobs.clock import Clock, Stopped, run_detached
@@ -25,6 +26,8 @@ from thems_jobs.core.roles.store import get_binlog_prefix, get_store_cluster, li
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.store import Store
 from thems_jobs.errors import Refused, ThemsError, Transient, Unreachable
+from thems_jobs.ops.connect import open_backups
+from thems_jobs.ops.release_history import list_needed_releases
 from thems_jobs.ops.replica_writer import ReplicationPair, expect_replica_buckets, open_replica
 
 CONCURRENCY, LARGE, LARGE_CONCURRENCY = 16, 8 << 20, 2  # parallel transfers; fewer for objects over LARGE bytes
@@ -96,7 +99,7 @@ def replicate(platform: Platform, options: Parameters, clock: Clock, for_s: floa
             return replication.summarize_dry_run(done, options.from_replica)
         summary = replication.summarize_replication(done, everything, options.from_replica)
         if (everything or this.scans) and summary.exit is not ExitCode.HALTED and not options.from_replica:
-            bucket = pair.store.select_scratch_bucket()
+            bucket = replication.select_synced_bucket(platform, pair.store)
             pair.primary.overwrite_internal(bucket, replication.SYNCED_KEY, f"{int(began)}".encode())
         is_over = summary.exit is ExitCode.HALTED or began + PAUSE_S > until
         if is_over and (summary.exit is ExitCode.HALTED or not background):
@@ -136,11 +139,12 @@ def _replicate_once(this: Pass, is_first: bool) -> tuple[list[BucketResult], boo
     marker = _read_marker(pair.replica, pair.store) if options.incremental else None
     everything = replication.is_full_sync_due(marker, now, pair.platform.time_zone)
     results, since = list[BucketResult](), marker.at if marker and is_first else now
-    synced_at = (_read_synced_at(pair.primary, pair.store) or marker.at) if marker and marker.whole else 0.0
+    synced_at = (
+        (_read_synced_at(pair.primary, pair.platform, pair.store) or marker.at) if marker and marker.whole else 0.0
+    )
     for bucket in replication.sort_buckets(pair.store):  # the binlog first
         prefixes = None if everything else replication.recent_prefixes(pair.platform, bucket, now, since)
-        total = marker.buckets.get(bucket, 0) if marker and prefixes and "" not in prefixes else 0
-        results.append(_replicate_bucket(this, bucket, prefixes, synced_at, total))
+        results.append(_replicate_bucket(this, bucket, prefixes, synced_at))
     if not everything or options.from_replica or options.dry_run or this.stopping():
         return results, everything
     results = [
@@ -148,7 +152,7 @@ def _replicate_once(this: Pass, is_first: bool) -> tuple[list[BucketResult], boo
     ]
     if pair.replica.list_objects(marker_bucket, [replication.METADATA_PREFIX]) is not None:
         pair.expect_writer([marker_bucket])
-        replicate_metadata(pair, marker_bucket)
+        replicate_metadata(pair, marker_bucket, now)
         text = replication.write_sync_marker(replication.build_sync_marker(results, now))
         pair.replica.write_internal(marker_bucket, replication.SYNC_MARKER_KEY, BytesIO(text), len(text))
     return results, everything
@@ -185,7 +189,7 @@ def fetch_synced_at(platform: Platform) -> float | Unknown | None:
     if platform.store is None or platform.store.replica is None:
         return None
     try:
-        at = _read_synced_at(ReplicationEndpoint(platform.store, list_endpoints(platform)), platform.store)
+        at = _read_synced_at(ReplicationEndpoint(platform.store, list_endpoints(platform)), platform, platform.store)
     except ThemsError as error:
         return Unknown(error.detail)
     return at or Unknown("no replication has completed yet")
@@ -203,8 +207,9 @@ def fetch_replica_synced_at(store: Store, bucket: str, segment: str) -> float:
     return max(float(stamp) if stamp.isdigit() else 0.0, marker.at if marker and marker.whole else 0.0)
 
 
-def _read_synced_at(primary: ReplicationEndpoint, store: Store) -> float:
-    buckets = store.select_scratch_bucket(), replication.select_marker_bucket(store)  # an earlier version's second
+def _read_synced_at(primary: ReplicationEndpoint, platform: Platform, store: Store) -> float:
+    """An earlier version wrote it to the marker's bucket."""
+    buckets = replication.select_synced_bucket(platform, store), replication.select_marker_bucket(store)
     text = next(filter(None, (primary.read_internal(name, replication.SYNCED_KEY) for name in buckets)), b"")
     return float(text) if text.isdigit() else 0.0
 
@@ -226,13 +231,8 @@ def _list_sides(
     return {**at_source, **written}, at_target | {name: there[name] for name in written.keys() & there.keys()}
 
 
-def _replicate_bucket(
-    this: Pass, bucket: str, prefixes: Sequence[str] | None, since: float, total: int
-) -> BucketResult:
-    """Replicate the objects of one bucket that `_list_sides` selects. The replica was complete at `since`, unless 0.
-
-    If those are only this month's uploads, `total` is the bucket's number of objects, for the delete limit.
-    """
+def _replicate_bucket(this: Pass, bucket: str, prefixes: Sequence[str] | None, since: float) -> BucketResult:
+    """Replicate the objects of one bucket that `_list_sides` selects. The replica was complete at `since`, unless 0."""
     pair, options, binlogs = this.pair, this.options, get_binlog_prefix(this.pair.platform)
     source, target = (pair.replica, pair.primary) if options.from_replica else (pair.primary, pair.replica)
     earlier_failures, earlier_copies = _collect_background(this, bucket)  # before the listing, which then has them
@@ -251,7 +251,7 @@ def _replicate_bucket(
         other = [name for name in other if at_source[name].written_at > at_target[name].written_at]
     missing = {name: at_source[name].size for name in (*seen.missing, *other)}
     extra, held_back = {} if options.from_replica else dict.fromkeys(seen.extra, 0), 0
-    if len(extra) > options.max_delete and _needs_confirmation(this, extra, at_source, at_target, total):
+    if len(extra) > options.max_delete and _needs_confirmation(this, bucket, prefixes, at_source, at_target):
         extra, held_back = {}, len(extra)
     in_sync = len(at_source) - len(missing)
     if options.dry_run:
@@ -274,14 +274,31 @@ def _replicate_bucket(
     )  # fmt: skip
 
 
-def _needs_confirmation(this: Pass, extra: Collection[str], at_source: Listing, at_target: Listing, total: int) -> bool:
+def _needs_confirmation(
+    this: Pass, bucket: str, prefixes: Sequence[str] | None, at_source: Listing, at_target: Listing
+) -> bool:
     """Return whether the deletions that retention does not explain exceed the delete limit."""
-    binlogs = get_binlog_prefix(this.pair.platform)
+    platform, binlogs = this.pair.platform, get_binlog_prefix(this.pair.platform)
+    gone = {*replication.compare(at_source, at_target).extra}
+    gone -= replication.list_expired(platform, at_source, gone, this.now) | _list_pruned(platform, at_source, gone)
     # Thousands of binlog segments and journal entries must not raise the limit for the few backups.
     uncounted = (replication.METADATA_PREFIX, binlogs, binlogs.removesuffix("binlog/") + JOURNAL)
-    replicated = max(total, sum(not name.startswith(uncounted) for name in at_target))
-    limited = len(extra) - len(replication.list_expired(this.pair.platform, at_source, extra, this.now))
-    return replication.exceeds_delete_limit(limited, replicated)
+    if not replication.exceeds_delete_limit(len(gone), sum(not name.startswith(uncounted) for name in at_target)):
+        return False
+    if prefixes is None or "" in prefixes:
+        return True
+    # The listings have only this month's uploads, of which one picture with its sizes can be most.
+    return replication.exceeds_delete_limit(len(gone), len(this.pair.primary.list_objects(bucket) or ()))
+
+
+def _list_pruned(platform: Platform, at_source: Listing, gone: Iterable[str]) -> set[str]:
+    """Return the release archives of `gone` that no recovery point needs, if the source has enough others."""
+    releases = {name: found[1] for name in gone if (found := ARCHIVE_NAME.fullmatch(name))}
+    if not releases or len([*filter(ARCHIVE_NAME.fullmatch, at_source)]) < RETAINED_IN_BUCKET:
+        return set()
+    backups = open_backups(platform, Path())
+    needed = list_needed_releases(backups) if backups else set()
+    return set() if needed is None else {name for name, release in releases.items() if release not in needed}
 
 
 def _collect_background(this: Pass, bucket: str) -> Copies:
@@ -353,7 +370,7 @@ def _delete(source: ReplicationEndpoint, target: ReplicationEndpoint, bucket: st
         target.remove(bucket, name)
 
 
-def replicate_metadata(pair: ReplicationPair, bucket: str) -> None:
+def replicate_metadata(pair: ReplicationPair, bucket: str, now: float) -> None:
     """Mirror the object metadata backups, which `backup` stores on the control node, to the replica."""
     cluster = get_store_cluster(pair.platform)
     folder = Path(cluster.metadata_backup_folder) if cluster and cluster.metadata_backup_folder else None
@@ -371,5 +388,5 @@ def replicate_metadata(pair: ReplicationPair, bucket: str) -> None:
                 )
     # A new control node has none of the earlier backups. They stay until its own supersede them.
     gone = {name.removeprefix(replication.METADATA_BACKUP_PREFIX) for name in at_target} - kept.keys()
-    for name in list_superseded(gone, kept, prefix, RetentionPolicy()):
+    for name in list_superseded(gone, kept, prefix, RetentionPolicy(), now):
         pair.replica.remove(bucket, replication.METADATA_BACKUP_PREFIX + name)

@@ -89,7 +89,8 @@ def open_archives(platform: Platform) -> Archives | None:
     return Archives(Path(shop.cache_folder), objects)
 
 
-def _backups(platform: Platform, base: Path) -> Backups | None:
+def open_backups(platform: Platform, base: Path) -> Backups | None:
+    """Return the database's backups, without connecting; None if it has none."""
     settings = get_cluster_config(platform)
     backup = settings.backup if settings else None
     if settings is None or backup is None:
@@ -128,4 +129,4 @@ def _databases(platform: Platform, base: Path, ssh: Ssh, shared: DatabaseClients
     proxysql = ProxySql(settings, base, connections, ssh.open_tunnel) if settings.proxy == "proxysql" else None
     machines = GaleraMachines(ssh)
     members = shared.members if shared else Databases(settings, base, machines.read_passwords, ssh.open_tunnel)
-    return DatabaseClients(members, machines, proxysql, _backups(platform, base))
+    return DatabaseClients(members, machines, proxysql, open_backups(platform, base))

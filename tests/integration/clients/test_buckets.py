@@ -16,11 +16,10 @@ from minio.versioningconfig import SUSPENDED, VersioningConfig
 from tests.support.s3_server import login, s3_server, store_in
 from tests.support.waiting import eventually
 from thems_jobs.clients.releases import Archives
-from thems_jobs.clients.releases.archives import RETAINED
+from thems_jobs.clients.releases.archives import RETAINED, RETAINED_IN_BUCKET
 from thems_jobs.clients.s3 import Buckets, Objects
 from thems_jobs.clients.s3.objects import is_locked_error
 from thems_jobs.core.schema.store import BucketConfig
-from thems_jobs.core.shop.history import RETAINED_IN_BUCKET
 from thems_jobs.errors import Transient
 
 pytestmark = pytest.mark.python313

@@ -22,11 +22,14 @@ import yaml
 from minio import Minio
 from minio.versioningconfig import VersioningConfig
 
+from tests.integration.clients.test_backups import complete_backup, source
 from tests.support.balancer_lab import log_in_to
 from tests.support.platform_files import whole_example, without_database
 from tests.support.s3_server import KEY, USERS, key_of, login, s3_server, store_in
 from tests.support.sample_clusters import SETTINGS
 from tests.support.sample_database_tier import PLATFORM
+from thems_jobs.clients.backups.journal import RELEASES
+from thems_jobs.clients.releases.archives import RETAINED_IN_BUCKET
 from thems_jobs.clients.s3 import Buckets
 from thems_jobs.clock import Stopped, SystemClock
 from thems_jobs.config.platform_file import read_platform
@@ -47,7 +50,6 @@ from thems_jobs.core.schema.database import BackupConfig, Database
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.shop import Administrator, ShopConfig, Uploads
 from thems_jobs.core.schema.store import BucketConfig, Store, StoreCluster
-from thems_jobs.core.shop.history import RETAINED_IN_BUCKET
 from thems_jobs.core.shop.purge import PurgeResult
 from thems_jobs.errors import Refused, Unreachable
 from thems_jobs.jobs.purge import find_versions, purge_at, read
@@ -59,6 +61,7 @@ from thems_jobs.jobs.store_replicate import (
     replicate,
     replicate_metadata,
 )
+from thems_jobs.ops.connect import open_backups
 from thems_jobs.ops.replica_writer import ReplicationPair
 
 pytestmark = pytest.mark.timeout(300)
@@ -481,7 +484,7 @@ def test_what_retention_deletes_needs_no_confirmation(sites: Sites) -> None:
     backups, releases = store.buckets
     settings = BackupConfig(bucket=backups, keep_daily=7, keep_weekly=0, keep_monthly=0)
     site = replace(PLATFORM, database=Database(1000, cluster=replace(SETTINGS, backup=settings)), store=store)
-    archives = [f"{number:064x}.tar.gz" for number in range(RETAINED_IN_BUCKET + 5)]
+    archives = [f"{number:064x}.tar.gz" for number in range(RETAINED_IN_BUCKET + 10)]
     for bucket, added in ((backups, list_backup_files("shop-db-", range(1, 11))), (releases, archives)):
         for name in added:
             put(sites.old_s3, bucket, name)
@@ -495,7 +498,26 @@ def test_what_retention_deletes_needs_no_confirmation(sites: Sites) -> None:
         return [name for name in store.buckets if names(sites.replica, name) != names(sites.old_s3, name)]
 
     assert remove([], []) == remove([1, 2, 3], archives[:5]) == []
-    assert remove([4, 5], archives[5:10]) == [backups, releases]
+    assert remove([4, 5], archives[5:11]) == [backups, releases], "fewer are left than retention keeps"
+
+
+def test_release_archives_that_a_recovery_point_needs_count_towards_the_delete_limit(
+    sites: Sites, tmp_path: Path
+) -> None:
+    store = with_buckets(sites, releases=BucketConfig())
+    (bucket,), settings = store.buckets, BackupConfig(folder=str(tmp_path))
+    site = replace(PLATFORM, database=Database(1000, cluster=replace(SETTINGS, backup=settings)), store=store)
+    backups, releases = open_backups(site, tmp_path), [f"{number:064x}" for number in range(RETAINED_IN_BUCKET + 8)]
+    assert backups
+    backups.save("shop-db-3", source(complete_backup()))
+    for number, release in enumerate(releases):
+        put(sites.old_s3, bucket, f"{release}.tar.gz")
+        backups.journal.append(RELEASES, time.time() - (9 * 86400 if number < 9 else 99) + number, release, "")
+    run_at(site)
+    for gone, is_held_back in ((releases[:4], False), (releases[-4:], True)):
+        for release in gone:
+            sites.old_s3.remove_object(bucket, f"{release}.tar.gz")
+        assert bool(run_at(site, incremental=True).refusals) is is_held_back
 
 
 def test_the_metadata_backups_in_the_replica_follow_their_retention(sites: Sites, tmp_path: Path) -> None:
@@ -512,7 +534,7 @@ def test_the_metadata_backups_in_the_replica_follow_their_retention(sites: Sites
             path.unlink()
         for name in list_backup_files(prefix, days):
             (folder / name).write_text("names")
-        replicate_metadata(pair, sites.bucket)
+        replicate_metadata(pair, sites.bucket, time.time())
         listed = sites.replica.list_objects(sites.bucket, METADATA_BACKUP_PREFIX)
         return {str(one.object_name).removeprefix(METADATA_BACKUP_PREFIX) for one in listed}
 
@@ -522,23 +544,28 @@ def test_the_metadata_backups_in_the_replica_follow_their_retention(sites: Sites
 
 def test_the_delete_limit_counts_the_whole_bucket_in_a_pass_that_lists_only_this_month(sites: Sites) -> None:
     month = time.strftime("%Y/%m", time.gmtime())
-    photo = [f"{month}/hat-{size}.jpg" for size in range(4)]
+    photo = [f"{month}/hat-{size}.jpg" for size in range(8)]
     for name in (*photo, *(f"2019/01/{number}.jpg" for number in range(80))):
         put(sites.old_s3, sites.bucket, name)
     later = HastyClock(2 * CLOCK_MARGIN_S)  # no object counts as new any more
     replicate(with_shop(sites), Parameters(), later)
-    for name in photo:
+    for name in photo[:4]:
         sites.old_s3.remove_object(sites.bucket, name)
     assert "4 deleted" in replicate(with_shop(sites), Parameters(incremental=True), later).message
+    for name in names(sites.old_s3, sites.bucket):
+        sites.old_s3.remove_object(sites.bucket, name)
+    assert replicate(with_shop(sites), Parameters(incremental=True), later).refusals, "the bucket was emptied"
+    assert names(sites.replica, sites.bucket, month) == {*photo[4:]}
 
 
 def test_the_passes_go_on_while_deletions_wait_for_confirmation(sites: Sites) -> None:
     for number in range(9):
-        put(sites.replica, sites.bucket, f"lost-{number}.jpg")
-    clock = HastyClock(between=lambda: put(sites.old_s3, sites.bucket, "later.jpg"))
-    result = replicate(sites.old, Parameters(incremental=True), clock, for_s=100)
+        put(sites.replica, sites.bucket, f"2019/01/lost-{number}.jpg")  # only the night's full sync lists them
+    clock = HastyClock(86400, between=lambda: put(sites.old_s3, sites.bucket, f"{month}/later.jpg"))
+    month = time.strftime("%Y/%m", time.gmtime(clock.now()))
+    result = replicate(with_shop(sites), Parameters(incremental=True), clock, for_s=100)
     assert (result.exit, len(result.refusals)) == (ExitCode.DEGRADED, 1)
-    assert "later.jpg" in names(sites.replica, sites.bucket)
+    assert f"{month}/later.jpg" in names(sites.replica, sites.bucket)
 
 
 def test_the_replica_alone_tells_since_when_uploads_fail_although_the_binlog_arrives(sites: Sites) -> None:

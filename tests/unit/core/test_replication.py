@@ -105,4 +105,5 @@ def test_the_summary_and_exit_code_of_a_run() -> None:
     assert summarize_replication([replace(good, held_back=5)], False).exit == ExitCode.DEGRADED
     assert summarize_replication([replace(good, unguarded="it is open")], True).exit == ExitCode.DEGRADED
     assert merge_bucket_results([good], [replace(good, copied=1)]) == [replace(good, copied=3)]
-    assert merge_bucket_results([replace(good, unguarded="it is open")], [good])[0].unguarded == "it is open"
+    full_sync = replace(good, copied=0, held_back=5, unguarded="it is open")
+    assert merge_bucket_results([full_sync], [replace(good, copied=0)]) == [full_sync]

@@ -17,7 +17,6 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
-from thems_jobs.core.shop.history import ARCHIVE_NAME, RETAINED_IN_BUCKET
 from thems_jobs.errors import DISK_FULL_ERRNOS, StepFailed, ThemsError
 
 if TYPE_CHECKING:
@@ -27,8 +26,9 @@ if TYPE_CHECKING:
 COMPRESSION = 6  # gzip level; higher levels take three times as long and save 2 %
 COMPONENT_PATH = re.compile(r"wp-content/((?:plugins|themes)/[^/]+)/")
 LANGUAGES, SETTINGS = "wp-content/languages/", ".release.json"
-RETAINED = 5  # in the local cache, besides those that are needed
+RETAINED, RETAINED_IN_BUCKET = 5, 20  # in the local cache and the bucket, besides those that are needed
 NEW, NEW_S = ".new-", 86400.0  # prefix of temporary files, and the age at which they are deleted
+ARCHIVE_NAME = re.compile(r"([0-9a-f]{64})\.tar\.gz")
 
 
 class Archives:

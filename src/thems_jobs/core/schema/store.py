@@ -87,15 +87,6 @@ class Store:
         """Return what this S3 service calls one of `buckets`."""
         return bucket
 
-    def select_scratch_bucket(self) -> str:
-        """Return the bucket for objects that are soon deleted or overwritten. It has Object Lock only if all have."""
-
-        def rank(name: str) -> tuple[bool, bool, bool, str]:
-            one = self.buckets[name]
-            return one.object_lock_days is not None, one.public, bool(one.version_retention_days), name
-
-        return min(self.buckets, key=rank)
-
 
 @dataclass(frozen=True)
 class Replica(Store):

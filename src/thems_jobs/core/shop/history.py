@@ -1,15 +1,12 @@
 """The release history: which release was live at any recovery point. It is stored with the backups."""
 
 import json
-import re
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
 from thems_jobs.core.shop import lockfile
 from thems_jobs.core.shop.lockfile import Lock
 
-ARCHIVE_NAME = re.compile(r"[0-9a-f]{64}\.tar\.gz")
-RETAINED_IN_BUCKET = 20  # the newest archives, besides those that are needed
 Releases = Sequence[tuple[float, str]]  # (Unix time from which it was live, release), oldest first
 
 

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from itertools import accumulate
@@ -55,15 +56,21 @@ def expired_backups(backups: Sequence[Backup], policy: RetentionPolicy, now: flo
     return [backup for backup in backups if backup not in staying]
 
 
-def list_superseded(gone: Iterable[str], kept: Iterable[str], prefix: str, policy: RetentionPolicy) -> set[str]:
+def list_superseded(
+    gone: Iterable[str], kept: Iterable[str], prefix: str, policy: RetentionPolicy, now: float
+) -> set[str]:
     """Return the files of `gone` that retention may have deleted: the backups in `kept` satisfy it without them.
 
-    It goes by file names alone. Those that are not of a backup whose name starts with `prefix` are ignored.
+    It goes by file names alone. Only backups count whose name starts with `prefix`, and that began before `now`.
     """
-    pattern = re.compile(rf"{re.escape(prefix)}\d+-(\d{{8}}T\d{{6}}Z)\..+")
+    pattern = re.compile(rf"{re.escape(prefix)}\d+-(\d{{8}}T\d{{6}}Z)\.(json|tar\.gz|tar\.gz\.age)")
 
     def parse_times(names: Iterable[str]) -> dict[str, datetime]:
-        return {name: datetime.fromisoformat(found[1]) for name in names if (found := pattern.fullmatch(name))}
+        times = dict[str, datetime]()
+        for found in filter(None, map(pattern.fullmatch, names)):
+            with suppress(ValueError):
+                times[found[0]] = datetime.fromisoformat(found[1])
+        return {name: at for name, at in times.items() if at.timestamp() <= now + MAX_CLOCK_SKEW_S}
 
     times = {at for name, at in parse_times(kept).items() if not name.endswith(".json")}
 

@@ -32,9 +32,10 @@ def run_smoke_test(platform: Platform, clients: Clients, _facts: Facts, machine:
     if not is_minio(platform):  # SeaweedFS' S3 gateway hides a faulty filer: it falls back to the other nodes'
         clients.store.check_filer(machine.name, machine.address)
     store, content = platform.store, secrets.token_bytes(TEST_OBJECT_BYTES)
-    if store is None or all(one.object_lock_days is not None for one in store.buckets.values()):
+    unlocked = {name: one for name, one in store.buckets.items() if one.object_lock_days is None} if store else {}
+    if store is None or not unlocked:
         return ""
-    bucket = store.select_scratch_bucket()
+    bucket = min(unlocked, key=lambda name: (unlocked[name].public, bool(unlocked[name].version_retention_days)))
     objects = Objects(
         store, bucket, [url for url in list_endpoints(platform) if urlsplit(url).hostname == machine.address]
     )

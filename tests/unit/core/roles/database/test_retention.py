@@ -21,6 +21,7 @@ from thems_jobs.core.schema.database import BackupConfig
 
 DAY = 86400.0
 BEGIN = datetime(2026, 1, 1, 1, tzinfo=UTC).timestamp()
+END = BEGIN + 420 * DAY
 KEEP = RetentionPolicy()
 
 
@@ -132,14 +133,16 @@ def test_for_over_a_year_file_names_explain_what_retention_deletes(keep: Retenti
         there.append(copy(BEGIN + night * DAY, proved=night % 7 == 3))
         gone = expired_backups(there, keep, there[-1].at)
         there = [one for one in there if one not in gone]
-        assert list_superseded(list_files(gone), list_files(there), "shop-db-", keep) == list_files(gone), night
+        assert list_superseded(list_files(gone), list_files(there), "shop-db-", keep, END) == list_files(gone), night
 
 
 def test_file_names_do_not_explain_the_loss_of_a_retained_backup() -> None:
     there = after([BEGIN + night * DAY for night in range(420)])
     for lost in ([one] for one in (*there[:15], *there[-10:])):  # between them, a monthly one may stand for its week
         left = list_files(there) - list_files(lost)
-        assert not list_superseded(list_files(lost), left, "shop-db-", KEEP), lost
-    assert not list_superseded(list_files(there[14:]), list_files(there[:14]), "shop-db-", KEEP)
+        assert not list_superseded(list_files(lost), left, "shop-db-", KEEP, END), lost
+    assert not list_superseded(list_files(there[14:]), list_files(there[:14]), "shop-db-", KEEP, END)
+    misdated = list_files(copy(END + years * 366 * DAY) for years in range(1, 15))
+    assert not list_superseded(list_files(there), {*misdated, "shop-db-1-20261301T000000Z.json"}, "shop-db-", KEEP, END)
     only_metadata = {name for name in list_files(there) if name.endswith(".json")}
-    assert not list_superseded(list_files(there) - only_metadata, only_metadata, "shop-db-", KEEP)
+    assert not list_superseded(list_files(there) - only_metadata, only_metadata, "shop-db-", KEEP, END)
