@@ -3,17 +3,20 @@
 import os
 import random
 from concurrent.futures import ProcessPoolExecutor
+from dataclasses import replace
 
 import pytest
 
 from tests.simulation.concurrent_runs import ClockOfRun, Stage, Together, all_of
-from tests.simulation.schedules import Wish, make_platform, provision_wish, scale_wish
+from tests.simulation.schedules import Schedule, Wish, make_platform, provision_wish, scale_wish
+from tests.simulation.schedules_databases import with_databases
 from tests.simulation.session import Faults
 from tests.simulation.simulate import SLICE
 from tests.support.sampling import WHOLE, seed
 from thems_jobs.core.outcome import ExitCode, Outcome
-from thems_jobs.core.record import Claim
-from thems_jobs.jobs import scale
+from thems_jobs.core.record import Claim, Lease, Record, write
+from thems_jobs.jobs import backup, scale
+from thems_jobs.run.resume import run_in_turn
 
 SCHEDULES = int(os.environ.get("THEMS_SEEDS") or ("1000" if WHOLE else "40"))
 
@@ -85,6 +88,20 @@ def test_manual_runs_queue_in_order_and_scheduled_runs_skip() -> None:
     assert waits_of(third) == ["run-1", "run-2"]
     assert clock.message.startswith("Skipped: the platform is held by run-1 (scale since ")
     assert len(meeting.web()) == 4
+
+
+@pytest.mark.parametrize(("held_s", "code"), [(1200, ExitCode.OK), (7200, ExitCode.DEGRADED)])
+def test_a_scheduled_backup_waits_for_the_hourly_update(held_s: float, code: ExitCode) -> None:
+    schedule = Schedule(with_databases(make_platform(random.Random(2)), random.Random(2)), random.Random(0))
+    schedule.furnish(1, 2, databases=3)
+    lease = Lease("other", "timer", schedule.clock.now() + held_s, work="wordpress-update")
+    schedule.world.vms[1000].description = write(Record(lease=lease), "shop")
+    parameters = backup.Parameters(schedule.clock.now())
+    wish = Wish("backup", lambda platform, clients: backup.job(platform, parameters, clients), ("db",))
+    outcome = schedule.run(replace(wish, apply=lambda _clients, *arguments: run_in_turn(*arguments)), scheduled=True)
+    assert outcome
+    assert (outcome.exit, bool(outcome.steps)) == (code, code is ExitCode.OK), outcome.message
+    assert all(step.started_at >= lease.until for step in outcome.steps)
 
 
 @pytest.mark.parametrize("any_plan", [False, True], ids=["that plan", "whatever is needed"])

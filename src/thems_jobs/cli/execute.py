@@ -229,14 +229,14 @@ def run(
     from thems_jobs.cli.hooks import Hooks
     from thems_jobs.core.outcome import ExitCode
     from thems_jobs.output.screen import Screen
-    from thems_jobs.run.resume import run_and_resume
+    from thems_jobs.run.resume import run_in_turn
 
     screen = Screen(invocation, clock, create_console(sys.stderr), job.platform.name)
     hooks = Hooks(job, invocation, clock)
     options = replace(build_run_options(invocation, hooks.guard(screen.approve)), scheduled=scheduled)
     with stop_gracefully(clock):
         try:
-            outcome = (apply or run_and_resume)(job, clock, options, screen.on_step)
+            outcome = (apply or run_in_turn)(job, clock, options, screen.on_step)
         finally:
             screen.close()
         plan_changed = any(refusal.reference == "plan-changed" for refusal in outcome.refusals)

@@ -7,22 +7,21 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from thems_jobs.clock import Clock, Stopped, call_interruptibly
+from thems_jobs.clock import Clock
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.humanize import format_count
 from thems_jobs.core.job import Job
 from thems_jobs.core.outcome import ExitCode, Outcome, StepRun
 from thems_jobs.core.plan import Action, Plan, Refusal
 from thems_jobs.core.planners.night import SKIPPED
-from thems_jobs.core.runs import approval, queue
+from thems_jobs.core.runs import approval
 from thems_jobs.errors import ThemsError
-from thems_jobs.run.resume import run_and_resume
+from thems_jobs.run.resume import run_in_turn
 from thems_jobs.run.run_state import Options
 from thems_jobs.run.runner import CHANGED
 
 log = logging.getLogger(__name__)
 
-LEASE_POLL_S = 5.0
 ENDS_THE_NIGHT = ("shop-down", "lease-lost", "lease-held")  # references
 UPGRADES = (Action.SERVE, Action.UPGRADE)  # the steps that complete a VM's upgrade
 SUCCESS = (ExitCode.OK, ExitCode.DEGRADED)
@@ -60,7 +59,7 @@ class Night:
             is_covered = self.options.within is not None and approval.covers(self.options.within, plan)
             return is_covered or (not given.expect_plan and given.approve(plan, facts))
 
-        shown = self._run_in_turn(self.overview, replace(given, approve=ask), given.scheduled)
+        shown = run_in_turn(self.overview, self.clock, replace(given, approve=ask), self.on_step, given.scheduled)
         return replace(shown, message=CHANGED, refusals=tuple(changed)) if changed else shown
 
     @property
@@ -73,7 +72,7 @@ class Night:
         options = replace(self.options, could_buy=any(one.could_buy for _, one in self.done))
         if is_rollback:
             options = replace(options, approve=lambda _plan, _facts: True, any_plan=True, scheduled=False)
-        outcome = self._run_in_turn(job, options, is_rollback or options.scheduled)
+        outcome = run_in_turn(job, self.clock, options, self.on_step, is_rollback or options.scheduled)
         if outcome.exit not in SUCCESS:
             log.warning("Tier %s: %s", tier, outcome.message)
         if job.name == self.overview.name:
@@ -82,25 +81,6 @@ class Night:
             self.upgraded[tier] = served | self.upgraded.get(tier, set()) if is_kept else set()
         self.done.append((tier, outcome if job.name == self.overview.name else replace(outcome, after=())))
         return outcome
-
-    def _run_in_turn(self, job: Job, options: Options, is_persistent: bool) -> Outcome:
-        """Run a job. A scheduled one waits for the lease without queueing, because its next chance is a day away."""
-        until = self.clock.now() + job.platform.timeouts.lock_wait_s
-        while (outcome := run_and_resume(job, self.clock, options, self.on_step, is_persistent)).is_skipped:
-            if self.clock.now() >= until:
-                return replace(outcome, exit=ExitCode.DEGRADED)
-            log.warning("Waiting: %s", outcome.message.removeprefix("Skipped: "))
-            self.clock.wait([], LEASE_POLL_S)
-            with suppress(ThemsError, Stopped):  # the next attempt reports it
-                while self.clock.now() < until and call_interruptibly(self.clock, self._is_lease_taken):
-                    self.clock.wait([], LEASE_POLL_S)
-        return outcome
-
-    def _is_lease_taken(self) -> bool:
-        record = self.overview.change_record(lambda record: record)
-        return (
-            queue.find_run_ahead(record, self.options.token, lambda lease: lease.until > self.clock.now()) is not None
-        )
 
     def conclude(self, shown: Outcome, postponed: str) -> Outcome:
         """Return one outcome for all stages. `shown` is that of `approve`; `postponed` is why no VM may begin now."""

@@ -325,7 +325,7 @@ class Timeouts:
     gate_s: float = 90.0
     """Seconds for which a gate may stay closed in the middle of a run."""
     lock_wait_s: float = 3600.0
-    """Seconds for which a manually started run waits for the run lock."""
+    """Seconds for which a manual or nightly run waits for the run lock."""
     __pydantic_config__ = STRICT
 
 
