@@ -137,7 +137,8 @@ def _replicate_once(this: Pass, is_first: bool) -> tuple[list[BucketResult], boo
     pair.name_writer([] if options.dry_run else unnamed, now)
     marker_bucket = replication.select_marker_bucket(pair.store)
     marker = _read_marker(pair.replica, pair.store) if options.incremental else None
-    everything = replication.is_full_sync_due(marker, now, pair.platform.time_zone)
+    # A full sync would copy a large object that is on its way once more, and hold up the binlog meanwhile.
+    everything = not this.background and replication.is_full_sync_due(marker, now, pair.platform.time_zone)
     results, since = list[BucketResult](), marker.at if marker and is_first else now
     synced_at = (
         (_read_synced_at(pair.primary, pair.platform, pair.store) or marker.at) if marker and marker.whole else 0.0

@@ -610,7 +610,8 @@ def test_slow_scans_are_spaced_out_but_keep_the_lag_below_its_limit(sites: Sites
     assert max(lags) < MAX_LAG_S
 
 
-def test_a_large_object_does_not_hold_up_the_passes(sites: Sites, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("jump_s", [0, 86400], ids=["by day", "a full sync becomes due"])
+def test_a_large_object_does_not_hold_up_the_passes(sites: Sites, monkeypatch: pytest.MonkeyPatch, jump_s: int) -> None:
     """The link is so slow that the film arrives only after the run's time is over."""
     link, put_object, orders = threading.Event(), Minio.put_object, list[str]()
 
@@ -620,6 +621,7 @@ def test_a_large_object_does_not_hold_up_the_passes(sites: Sites, monkeypatch: p
 
     def go_on() -> None:
         if not link.is_set():
+            clock.offset_s += jump_s
             assert names(sites.replica, sites.bucket) == {"a.jpg", "expired", *orders}
             orders.append(f"order-{len(orders)}")
             put(sites.old_s3, sites.bucket, orders[-1])
@@ -629,7 +631,7 @@ def test_a_large_object_does_not_hold_up_the_passes(sites: Sites, monkeypatch: p
     put(sites.old_s3, sites.bucket, "film.mp4", FILM)
     put(sites.replica, sites.bucket, "expired")
     monkeypatch.setattr(Minio, "put_object", put_slowly)
-    result = replicate(sites.old, Parameters(incremental=True), HastyClock(between=go_on), for_s=100)
+    result = replicate(sites.old, Parameters(incremental=True), clock := HastyClock(between=go_on), for_s=100)
     assert (result.exit, result.message) == (ExitCode.OK, "Recent objects in the replica: 6 of 6; 5 copied; 1 deleted.")
     assert content(sites.replica, sites.bucket, "film.mp4") == FILM
 
