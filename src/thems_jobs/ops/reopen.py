@@ -147,7 +147,8 @@ def warn_of_old_passwords(members: Databases, name: str, address: str) -> list[s
 def _read_state(backups: Backups, backup: Backup, wiped_at: float) -> carry_over.CarryOver:
     entries = [entry for entry in backups.journal.list_entries(RESTORES) if entry.at >= backup.data_at]
     states = [backups.journal.read(entry, carry_over.parse_carry_over) for entry in entries]
-    return carry_over.merge_states(states, backup.data_at, wiped_at)
+    backup_s = max((one.seconds for one in backups.list_backups()), default=0.0)
+    return carry_over.merge_states(states, backup.data_at, wiped_at, backup_s)
 
 
 def _open_wordpress(platform: Platform, clients: Clients, facts: Facts, is_drill: bool) -> list[str]:

@@ -8,7 +8,7 @@ from typing import Any
 
 KNOWN_MARGIN = 100  # IDs used between reading the counters and stopping the database
 DAILY_MARGIN = 10_000  # IDs that a table is assumed to use in a day of which nothing is known
-EXACT_WITHIN_S = 3600.0  # from reading a database to its wipe; after longer, it may have run again
+EXACT_WITHIN_S = 3600.0  # from reading a database to its wipe, besides its backup; later, it may have run again
 
 
 @dataclass(frozen=True)
@@ -41,14 +41,15 @@ def parse_carry_over(text: str) -> CarryOver:
         raise ValueError(str(error)) from error
 
 
-def merge_states(states: Sequence[CarryOver], point: float, wiped_at: float) -> CarryOver:
+def merge_states(states: Sequence[CarryOver], point: float, wiped_at: float, backup_s: float = 0.0) -> CarryOver:
     """Return what is known of all databases that have run since a recovery point. `states` are oldest first.
 
     Each restore starts a new history, so an earlier one may have replaced a database with higher counters.
+    `backup_s` is how long a backup takes: before its wipe, the stopped database is backed up, and that is read back.
     """
     later = [state for state in states if state.at >= point]
     last = later[-1] if later else CarryOver(point, point)
-    is_exact = last.is_exact and wiped_at - last.at < EXACT_WITHIN_S
+    is_exact = last.is_exact and wiped_at - last.at < EXACT_WITHIN_S + 2 * backup_s
     counters = dict[str, int]()
     for table, value in (pair for state in later for pair in state.counters.items()):
         counters[table] = max(value, counters.get(table, 0))

@@ -49,7 +49,8 @@ def test_a_partial_capture_survives_two_restores() -> None:
 def test_maintenance_mode_stays_on_only_if_the_replaced_database_had_it() -> None:
     closed = read(60, 70, in_maintenance=True)
     assert merge_states([closed], POINT, POINT + 90).in_maintenance
-    assert not merge_states([closed], POINT, POINT + DAY).in_maintenance
+    assert merge_states([closed], POINT, POINT + 4500, backup_s=2400).in_maintenance, "a large database"
+    assert not merge_states([closed], POINT, POINT + DAY, backup_s=2400).in_maintenance
     assert not merge_states([closed, read(80, 70)], POINT, POINT + 90).in_maintenance
 
 
