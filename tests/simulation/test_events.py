@@ -3,9 +3,12 @@
 import random
 from dataclasses import replace
 
+import pytest
+
 from tests.simulation.schedules import Schedule, make_platform, scale_wish
 from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.outcome import ExitCode, Outcome
+from thems_jobs.core.record import Lease, Record, write
 from thems_jobs.core.runs.events import Event
 from thems_jobs.jobs.scale import Parameters
 
@@ -118,3 +121,15 @@ def test_an_event_that_begins_during_a_cron_run_is_left_to_the_next() -> None:
     assert "web 2 → 4 serving" in shop.cron(gala, sale).message
     assert shop.clock.now() > sale.begins_at
     assert "web 4 → 5 serving" in shop.cron(gala, sale).message
+
+
+@pytest.mark.parametrize(("began_s", "is_queued"), [(60, True), (86400, False)])
+def test_an_event_that_does_not_fit_interrupts_other_runs_only_at_its_start(began_s: float, is_queued: bool) -> None:
+    shop = Shop()
+    lease = Lease("other", "timer", shop.clock.now() + 1200, work="backup")
+    shop.schedule.world.vms[1000].description = write(Record(lease=lease), "shop")
+    sale = Parameters(calendar=(shop.event("sale", -began_s, 7 * 86400, 8),), at=shop.clock.now())
+    shop.schedule.world.offline.add("pve2")
+    outcome = shop.schedule.run(scale_wish(shop.schedule.platform, sale), scheduled=True)
+    assert outcome
+    assert (outcome.exit is ExitCode.REFUSED, outcome.is_skipped) == (is_queued, not is_queued), outcome.message

@@ -385,3 +385,37 @@ def test_killed_at_any_effect_a_database_event_can_be_ended() -> None:
     for schedule in killed(members_ready, sale, 6):
         done(schedule, scale_wish(schedule.platform, scale.Parameters(end="sale")))
         assert len(schedule.world.galera.members) == 3
+
+
+def lose_a_node(schedule: Schedule) -> None:
+    """Take a node with a web server and a database node offline."""
+    web, db = schedule.in_use("web")[-1], schedule.in_use("db")[-1]
+    for vm in schedule.ours():
+        vm.node = "pve3" if vm in (web, db) else vm.node.replace("pve3", "pve1")
+    schedule.monitor.expect_less()
+    for vm in (web, db):
+        schedule.world.power(vm, False)
+    schedule.world.offline.add("pve3")
+
+
+def count_web_servers(schedule: Schedule) -> int:
+    return sum(vm.running for vm in schedule.in_use("web"))
+
+
+def test_a_lost_web_server_is_replaced_although_the_database_tier_is_refused() -> None:
+    lose_a_node(schedule := cluster(ready=1))
+    schedule.run(scale_wish(schedule.platform, scale.Parameters()), scheduled=True)
+    assert count_web_servers(schedule) == schedule.platform.tiers["web"].baseline
+
+
+@pytest.mark.parametrize("by_calendar", [True, False])
+def test_an_event_gets_its_web_servers_although_the_database_tier_is_refused(by_calendar: bool) -> None:
+    schedule = cluster(ready=1)
+    if not by_calendar:
+        until = schedule.clock.now() + HOUR_S
+        done(schedule, scale_wish(schedule.platform, scale.Parameters({"db": 3}, until, "other", by="bert")))
+    lose_a_node(schedule)
+    now, count = schedule.clock.now(), schedule.platform.tiers["web"].baseline + 2
+    calendar = scale.Parameters(calendar=(Event("sale", now + 60, now + HOUR_S, {"web": count}, 600),), at=now)
+    schedule.run(scale_wish(schedule.platform, calendar) if by_calendar else show(schedule, 2), scheduled=by_calendar)
+    assert count_web_servers(schedule) == count

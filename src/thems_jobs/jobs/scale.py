@@ -26,6 +26,7 @@ from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.perform import guard_by_lease, perform
 
 MAX_LISTED_CLAIMS = 3  # in the note about other active claims
+PRIORITY_S = 3600.0  # from an event's start, for which it interrupts other scheduled runs although its gates are closed
 WARN_AHEAD_S = 14 * 86400  # how long before an event to warn that it would not fit
 # The gates that fail when too many VMs are requested.
 CAPACITY = frozenset({"node-capacity", "storage-full", "ip-range-exhausted", "vmid-range-exhausted"}).union(
@@ -191,12 +192,16 @@ def _plan_sized(platform: Platform, parameters: Parameters, facts: Facts) -> Pla
     # Scheduled runs also replace failed VMs in tiers that have a warm pool, and heal hung VMs in all tiers.
     ready = {name for name, tier in platform.tiers.items() if tier.warm_pool}
     ready |= {machine.tier for machine in facts.machines.values() if machine.hung or machine.run.reset}
-    tiers = tiers - (surplus - named) if named else tiers | surplus | ready
+    tiers = named or tiers | surplus | ready
     targets = {name: wanted[name] for name in sorted(tiers & set(platform.tiers))}
     # Ignore configuration drift: healthy VMs are not touched before an event.
     refused = tuple(_claims_refused(parameters, requested))
     is_request = bool(refused) or any(step.action is Action.CLAIM for step in claiming)
     tiers_plan = _plan_healing(platform, ignore_config_drift(facts), targets, named, is_request)
+    if tiers_plan.refusals and parameters.calendar:  # another tier's closed gate must not refuse an event
+        claimed = {tier: count for tier, count in targets.items() if any(tier in claim.tiers for claim in live)}
+        part = _plan_healing(platform, ignore_config_drift(facts), claimed, named, True) if claimed else tiers_plan
+        tiers_plan = part if not part.refusals and (part.steps or is_request) else tiers_plan
     first = frozenset(step.key for step in claiming)
     steps = tuple(
         replace(step, after=step.after | first) if step.action is not Action.UNDRAIN else step
@@ -206,7 +211,6 @@ def _plan_sized(platform: Platform, parameters: Parameters, facts: Facts) -> Pla
     warnings = (*tiers_plan.warnings, *_events_that_do_not_fit(platform, parameters, requested, record))
     remarks, written = _remarks(parameters, requested, record), {step.target for step in claiming}
     others = [claim for claim in live if claim.name not in written]
-    creates = any(change.kind in ("create", "finish", "start") for change in tiers_plan.changes)
     return replace(
         tiers_plan, steps=(*claiming, *steps), refusals=refusals, warnings=warnings,
         repairs=tiers_plan.repairs and tiers_plan.repairs | first,
@@ -216,8 +220,21 @@ def _plan_sized(platform: Platform, parameters: Parameters, facts: Facts) -> Pla
             *(remarks if claiming or steps else ()), *_describe_other_claims(others, parameters.zone),
             *tiers_plan.notes,
         ),
-        for_event=parameters.calendar is not None and (creates or any(s.action is Action.CLAIM for s in claiming)),
+        for_event=_has_priority(parameters, tiers_plan, claiming, requested.at),
     )  # fmt: skip
+
+
+def _has_priority(parameters: Parameters, tiers_plan: Plan, claiming: Sequence[Step], now: float) -> bool:
+    """Return whether other scheduled runs yield to this one: it is the calendar's, and adds VMs or a claim.
+
+    Its gates may be closed by the other run, so they count only once an event has had its chance. Otherwise a run that
+    is refused every ten minutes would cancel every longer backup.
+    """
+    creates = any(change.kind in ("create", "finish", "start") for change in tiers_plan.changes)
+    if parameters.calendar is None or not (creates or any(step.action is Action.CLAIM for step in claiming)):
+        return False
+    is_beginning = any(0 <= now - event.begins_at < event.lead_s + PRIORITY_S for event in parameters.calendar)
+    return is_beginning or not tiers_plan.refusals or bool(tiers_plan.repairs)
 
 
 def _plan_healing(

@@ -53,6 +53,8 @@ def ungate_repairs(
     repairs = [step for step in part.steps if step.action is not Action.CLEAR_RESERVATIONS]
     keys = {step.key for step in repairs}
     others = [step for step in whole.steps if step.key not in keys and find_tier(platform, step.target) not in tiers]
+    if repairs:  # their clones would wait for the gated tiers' reservation, which has the same key as their own
+        others = [step for step in others if step.action is not Action.RESERVE_VMID]
     for tier in broken:
         if tier not in tiers and all(_is_foreign(platform, tier, r) for r in plan({tier: targets[tier]}).refusals):
             keys |= {step.key for step in others if _is_power_step(platform, facts, tier, step)}
