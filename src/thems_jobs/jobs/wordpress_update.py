@@ -61,7 +61,7 @@ LONG_S = 5.0  # migrations block all orders; longer ones wait for the maintenanc
 NO_SHOP = "Nothing to do: the shop is not installed yet. Install it manually: thems-jobs wordpress-update"
 NOTHING_NEW = "Nothing to do: no eligible updates."
 WAITING_FOR_WINDOW = (
-    "The new release waits for {}: its database migrations block all orders for {:.0f} s. "
+    "The new release waits for {}: its database migrations block all orders for {:.0f} s. Later updates wait with it. "
     "To deploy it at a quiet time, run: thems-jobs wordpress-update"
 )
 
@@ -191,11 +191,11 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
         return Plan(finding=NO_SHOP)
     event = describe_current_event(facts.known_record, facts.at, platform.time_zone)
     if parameters.scheduled and release != delivered.release and event:
-        return Plan(finding=f"Nothing is updated during {event}.")
+        return _postpone(parameters, f"Nothing is updated during {event}.")
     hours = parameters.site.maintenance_window
     blocks_orders = release == delivered.tried and delivered.locks_s > LONG_S
     if parameters.scheduled and blocks_orders and not times.is_within(hours, facts.at, platform.time_zone):
-        waits = Plan(finding=WAITING_FOR_WINDOW.format(hours or "a manual run", delivered.locks_s))
+        waits = _postpone(parameters, WAITING_FOR_WINDOW.format(hours or "a manual run", delivered.locks_s), not hours)
         return staging.prepend_staging_test(platform, facts, release, waits)
     summary = summarize_changes(parameters.changed)
     remaining = deploy.plan(platform, facts, release, summary or "it has an older release")
@@ -211,6 +211,16 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
         *deploy.warn_slow_machines(facts),
     )
     return replace(remaining, notes=notes, warnings=warnings, done=f"release {release[:12]} is deployed")
+
+
+def _postpone(parameters: Parameters, reason: str, is_indefinite: bool = False) -> Plan:
+    """Return a plan that deploys nothing. It warns if only a person can end that, or a security fix waits."""
+    feed = parameters.builder.vulnerabilities if parameters.builder else ()
+    fixes = [
+        f"A security fix waits too: {one}" for one in list_fixes(parameters.old.parts, parameters.lock.parts, feed)
+    ]
+    own = (reason, *fixes) if is_indefinite or fixes else ()
+    return Plan(finding=reason, warnings=(*own, *parameters.warnings))
 
 
 def _rolled_back_refusal(release: str, unfixed: Sequence[str]) -> Refusal:

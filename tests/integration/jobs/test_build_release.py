@@ -484,6 +484,20 @@ def test_other_bytes_under_the_same_version_are_refused(site: Site, org: WordPre
     with pytest.raises(Refused, match=r"plugins/woocommerce.*checksum") as caught:
         site.lock(force=True)
     assert caught.value.reference == "checksum-mismatch"
+    with pytest.raises(Refused, match=r"plugins/woocommerce.*checksum"):
+        site.lock(force=True)
+
+
+def test_a_republished_version_that_was_never_deployed_is_refused_only_once(site: Site, org: WordPressServer) -> None:
+    deployed = site.lock()
+    org.offer("plugins/woocommerce", "10.11.0", plugin("woocommerce", "10.11.0"))
+    site.lock()
+    write_lock(get_lock_path(site.path), deployed)  # it was not deployed, because of an event
+    org.offer("plugins/woocommerce", "10.11.0", plugin("woocommerce", "10.11.0") | {"readme.txt": "Tested up to: 7"})
+    org.offer("wordpress", "6.9.1", core("6.9.1"))
+    with pytest.raises(Refused, match=r"plugins/woocommerce.*checksum"):
+        site.lock()
+    assert site.lock().parts["wordpress"].version == "6.9.1"
 
 
 @pytest.mark.parametrize(

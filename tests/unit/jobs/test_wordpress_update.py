@@ -40,6 +40,7 @@ def test_a_long_blocking_migration_waits_for_a_manual_run() -> None:
         assert bool(plan(PLATFORM, HOURLY, now).steps) is steps
         assert plan(PLATFORM, replace(HOURLY, scheduled=False), now).steps, "a manual run proceeds"
     assert "waits for a manual run: its database migrations block all orders for 60 s" in told(now, "")
+    assert "waits for a manual run" in plan(PLATFORM, HOURLY, now).warnings[0], "nothing else would end the wait"
     assert not told(now, "00:00-23:59"), "it runs in the maintenance window"
     assert "waits for 03:00-02:00" in told(replace(now, at=2.5 * 3600), "03:00-02:00")
 

@@ -218,6 +218,9 @@ class ReleaseBuilder:
         path.parent.mkdir(parents=True, exist_ok=True)
         return path
 
+    def _get_needs_file(self, key: str) -> Path:
+        return self._download_of(key).with_name("needs.json")
+
     def _choose_version(self, key: str, part: Component, core: str) -> Locked:
         """Return the newest version that the manifest allows and that is not blocked, incompatible or too new."""
         if part.folder:
@@ -286,7 +289,7 @@ class ReleaseBuilder:
 
         These are only in the archive, so they are cached to avoid downloading an ineligible version every hour.
         """
-        cache_file, cache = self._download_of(key).with_name("needs.json"), dict[str, list[Any]]()
+        cache_file, cache = self._get_needs_file(key), dict[str, list[Any]]()
         with suppress(FileNotFoundError, ValueError):  # only a cache
             cache = json.loads(cache_file.read_text())
         if url not in cache:
@@ -338,7 +341,11 @@ class ReleaseBuilder:
                 self.contents[part.source] = self._read_deployed_pack(key)
             if part.source not in self.contents:
                 scope = self._download(key, part.source)
-                _raise_refusals(lockfile.check_checksums(Lock({key: part}), Lock({key: scope})))
+                if refusals := lockfile.check_checksums(Lock({key: part}), Lock({key: scope})):
+                    # Only the lock file pins a checksum. The next run takes another version as newly published.
+                    for cache in (self.archives.folder / self.last_build_file, self._get_needs_file(key)):
+                        cache.unlink(missing_ok=True)
+                    _raise_refusals(refusals)
         of = {key: self.contents[part.source] for key, part in parts.items()}
         self._check_writable(of)
         for name in sorted(of[CORE]):
