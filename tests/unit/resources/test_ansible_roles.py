@@ -1,5 +1,6 @@
 """Every notified Ansible handler exists, and runs after an interrupted play. A lab would show that after minutes."""
 
+import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
@@ -43,3 +44,11 @@ def test_every_handler_of_a_bake_runs_when_an_interrupted_one_is_resumed() -> No
     wanted = list_notified(path for path in ROLES.glob("*/tasks/*.yml") if not path.name.endswith(per_vm))
     assert len(wanted) > 5, "this test finds too few handlers"
     assert [names for names in read_handlers() if names & wanted and "Resume the bake" not in names] == []
+
+
+def test_nginx_buffers_requests_and_responses_on_disk() -> None:
+    """/run is a tenth of the memory: less than two uploads on a VM with 1 GiB."""
+    for role in ("balancer", "edge"):
+        defaults = yaml.safe_load((ROLES / role / "defaults" / "main.yml").read_text())
+        names = re.findall(r"_temp_path {{ (\w+) }}", (ROLES / role / "templates" / "nginx.conf.j2").read_text())
+        assert [defaults[name].startswith("/var/cache/") for name in names] == [True, True], role
