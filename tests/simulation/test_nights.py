@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.simulation.nights import DAY_S, HOUR_S, STORAGES, WARM_POOL, Shop, set_up_shop
+from tests.simulation.nights import DAY_S, HOUR_S, STORAGES, WARM_POOL, Shop, build_staging_job, set_up_shop
 from tests.simulation.world_templates import (
     MachinePackages,
     connect,
@@ -15,6 +15,7 @@ from tests.simulation.world_templates import (
 from tests.support.sampling import WHOLE
 from thems_jobs.cli.night import build_overview, run_night
 from thems_jobs.core.facts import Facts
+from thems_jobs.core.job import RefreshScope
 from thems_jobs.core.machines.packages import Packages
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Action, Plan
@@ -270,3 +271,19 @@ def test_a_night_waits_for_the_hourly_update(shop: Shop) -> None:
     outcome = run_scheduled_night(shop)
     assert outcome.message.startswith("Done: 3 VMs upgraded")
     assert outcome.steps[0].started_at >= lease.until
+
+
+@pytest.mark.parametrize("has_forgotten_names", [False, True])
+def test_a_release_is_tested_while_a_node_is_offline(shop: Shop, has_forgotten_names: bool) -> None:
+    shop.world.offline.add("pve3")
+    shop.world.has_forgotten_names = has_forgotten_names
+    before = {vm.vmid: vm.name for vm in shop.world.vms.values()}
+    job = build_staging_job(shop.platform, connect(shop.world))
+    clones = {
+        step.target
+        for step in job.plan(job.observe(None, RefreshScope(full=True))).steps
+        if step.action is Action.CLONE
+    }
+    assert len(clones - {*before.values()}) == 2, "a name, and so an IP address, is in use on the offline node"
+    shop.stage_release()
+    assert (shop.steps["test-release"], {vm.vmid: vm.name for vm in shop.world.vms.values()}) == (1, before)

@@ -126,6 +126,7 @@ class World:
         self.vms: dict[int, Vm] = {}
         self.tasks: dict[str, Task] = {}
         self.offline: set[str] = set()
+        self.has_forgotten_names = False  # of the VMs on offline nodes, as Proxmox has after some minutes
         self.unreadable = set[int]()  # VMIDs whose configuration times out
         self.hidden: set[str] = set()  # IP addresses whose SSH port does not respond to probes
         self.half: dict[str, NodeDegradation] = {}  # degraded nodes; their VMs keep running
@@ -312,7 +313,8 @@ class Cluster:
     def _row(self, vm: Vm) -> VmRow:
         late = self.world.now() - vm.changed_at < LAG_S
         status = "running" if vm.running != late else "stopped"
-        name = "" if self.world.now() - vm.created_at < LAG_S / 2 else vm.name
+        is_forgotten = self.world.has_forgotten_names and vm.node in self.world.offline
+        name = "" if is_forgotten or self.world.now() - vm.created_at < LAG_S / 2 else vm.name
         memory_mib, cores = int(vm.options.get("memory", 512)), int(vm.options.get("cores", 1))
         return VmRow(vm.vmid, name, vm.node, vm.pool, vm.tags, vm.template, status, vm.lock, memory_mib, cores, vm.kind,
                      vm.ha)  # fmt: skip

@@ -201,16 +201,18 @@ def is_temporary(machine: Machine, usage: TierUsage) -> bool:
     return (machine.temporary or machine.stamp is None) and not own.must_leave_cluster and not own.weights
 
 
-def build_gated_plan(platform: Platform, facts: Facts, part: PlanFragment) -> Plan:
-    """Return a plan from steps for VMs that do not serve, with VMID reservations and the common gates added."""
+def build_gated_plan(platform: Platform, facts: Facts, part: PlanFragment, joins: bool = False) -> Plan:
+    """Return a plan from steps for VMs that do not serve, with VMID reservations and the common gates added.
+
+    Unless one of them `joins` a cluster, its members may be unreachable: a lost node must not stop security updates.
+    """
     steps = apply_dependencies(list(part.steps), part.dependencies)
     before = {key for step in steps if step.action is Action.CLONE for key in step.after}
     first = [name for name in idle.idle_vms_removed_by(facts, steps) if f"{Action.AWAIT_DESTROY} {name}" in before]
     then = idle.exclude_idle_vms(platform, facts, first)
-    refusals = [
-        *part.refusals,
-        *gates.check_gates(platform, then, registry.compute_tier_usages(platform, facts), steps, ()),
-    ]
+    usages = registry.compute_tier_usages(platform, facts)
+    usages = {tier: replace(usage, needs_all=joins and usage.needs_all) for tier, usage in usages.items()}
+    refusals = [*part.refusals, *gates.check_gates(platform, then, usages, steps, ())]
     steps, unnamed = add_reservation_steps(facts, steps, refusals, first)
     refusals += gates.check_free_vmids(platform, then, unnamed)
     return Plan(tuple(steps), tuple(refusals), part.changes)

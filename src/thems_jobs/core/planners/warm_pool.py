@@ -148,7 +148,7 @@ def _plan_refill(platform: Platform, facts: Facts, events: Sequence[Event], at: 
     usages = registry.compute_tier_usages(platform, facts)
     parts = [_plan_tier_pool(platform, facts, usages, name, count) for name, count in now.items()]
     plan = add_wake_steps(
-        build_gated_plan(platform, facts, _with_gates(platform, facts, usages, merge_fragments(parts))),
+        build_gated_plan(platform, facts, _with_gates(platform, facts, usages, merge_fragments(parts)), joins=True),
         renewed,
         "renew",
     )
