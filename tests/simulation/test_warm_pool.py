@@ -411,11 +411,12 @@ def test_a_lost_web_server_is_replaced_although_the_database_tier_is_refused() -
 @pytest.mark.parametrize("by_calendar", [True, False])
 def test_an_event_gets_its_web_servers_although_the_database_tier_is_refused(by_calendar: bool) -> None:
     schedule = cluster(ready=1)
-    if not by_calendar:
-        until = schedule.clock.now() + HOUR_S
-        done(schedule, scale_wish(schedule.platform, scale.Parameters({"db": 3}, until, "other", by="bert")))
+    until = schedule.clock.now() + HOUR_S
+    done(schedule, scale_wish(schedule.platform, scale.Parameters({"db": 3}, until, "other", by="bert")))
     lose_a_node(schedule)
     now, count = schedule.clock.now(), schedule.platform.tiers["web"].baseline + 2
     calendar = scale.Parameters(calendar=(Event("sale", now + 60, now + HOUR_S, {"web": count}, 600),), at=now)
-    schedule.run(scale_wish(schedule.platform, calendar) if by_calendar else show(schedule, 2), scheduled=by_calendar)
-    assert count_web_servers(schedule) == count
+    wish = scale_wish(schedule.platform, calendar) if by_calendar else show(schedule, 2)
+    outcome = schedule.run(wish, scheduled=by_calendar)
+    assert outcome is not None
+    assert (outcome.exit, count_web_servers(schedule)) == (ExitCode.DEGRADED, count), outcome.message

@@ -198,10 +198,11 @@ def _plan_sized(platform: Platform, parameters: Parameters, facts: Facts) -> Pla
     refused = tuple(_claims_refused(parameters, requested))
     is_request = bool(refused) or any(step.action is Action.CLAIM for step in claiming)
     tiers_plan = _plan_healing(platform, ignore_config_drift(facts), targets, named, is_request)
-    if tiers_plan.refusals and parameters.calendar:  # another tier's closed gate must not refuse an event
-        claimed = {tier: count for tier, count in targets.items() if any(tier in claim.tiers for claim in live)}
-        part = _plan_healing(platform, ignore_config_drift(facts), claimed, named, True) if claimed else tiers_plan
-        tiers_plan = part if not part.refusals and (part.steps or is_request) else tiers_plan
+    of_events = {tier for claim in live if claim.event for tier in claim.tiers} & targets.keys()
+    if tiers_plan.refusals and parameters.calendar and of_events:
+        tiers_plan = _plan_events_alone(
+            platform, facts, {tier: targets[tier] for tier in sorted(of_events)}, tiers_plan, is_request
+        )
     first = frozenset(step.key for step in claiming)
     steps = tuple(
         replace(step, after=step.after | first) if step.action is not Action.UNDRAIN else step
@@ -222,6 +223,19 @@ def _plan_sized(platform: Platform, parameters: Parameters, facts: Facts) -> Pla
         ),
         for_event=_has_priority(parameters, tiers_plan, claiming, requested.at),
     )  # fmt: skip
+
+
+def _plan_events_alone(
+    platform: Platform, facts: Facts, targets: Mapping[str, int], whole: Plan, is_request: bool
+) -> Plan:
+    """Return the plan of the events' tiers if only other tiers' gates refuse the plan `whole`; otherwise that.
+
+    Once the events have their VMs, it is `whole` again for the next run, which so reports its closed gates.
+    """
+    part = _plan_healing(platform, ignore_config_drift(facts), targets, (), is_request=True)
+    approved = facts.known_record.approved if facts.active_lease else None
+    is_under_way = approved is not None and not approval.covers(approved, whole)
+    return part if not part.refusals and (part.steps or is_request or is_under_way) else whole
 
 
 def _has_priority(parameters: Parameters, tiers_plan: Plan, claiming: Sequence[Step], now: float) -> bool:

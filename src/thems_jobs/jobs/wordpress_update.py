@@ -219,7 +219,7 @@ def _postpone(parameters: Parameters, reason: str, is_indefinite: bool = False) 
     fixes = [
         f"A security fix waits too: {one}" for one in list_fixes(parameters.old.parts, parameters.lock.parts, feed)
     ]
-    own = (reason, *fixes) if is_indefinite or fixes else ()
+    own = (reason, *fixes) if is_indefinite or fixes or parameters.warnings else ()
     return Plan(finding=reason, warnings=(*own, *parameters.warnings))
 
 

@@ -488,7 +488,7 @@ def test_other_bytes_under_the_same_version_are_refused(site: Site, org: WordPre
         site.lock(force=True)
 
 
-def test_a_republished_version_that_was_never_deployed_is_refused_only_once(site: Site, org: WordPressServer) -> None:
+def test_a_republished_version_that_was_never_deployed_waits_alone(site: Site, org: WordPressServer) -> None:
     deployed = site.lock()
     org.offer("plugins/woocommerce", "10.11.0", plugin("woocommerce", "10.11.0"))
     site.lock()
@@ -497,7 +497,10 @@ def test_a_republished_version_that_was_never_deployed_is_refused_only_once(site
     org.offer("wordpress", "6.9.1", core("6.9.1"))
     with pytest.raises(Refused, match=r"plugins/woocommerce.*checksum"):
         site.lock()
-    assert site.lock().parts["wordpress"].version == "6.9.1"
+    assert [site.lock().parts[key].version for key in ("wordpress", "plugins/woocommerce")] == ["6.9.1", "10.10.0"]
+    assert site.waiting == ["woocommerce 10.11.0 has changed since its first download, and waits for --force"]
+    assert site.lock(force=True).parts["plugins/woocommerce"] == site.lock().parts["plugins/woocommerce"]
+    assert not site.waiting
 
 
 @pytest.mark.parametrize(

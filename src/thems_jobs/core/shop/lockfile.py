@@ -221,8 +221,8 @@ def check_checksums(old: Lock, new: Lock) -> list[Refusal]:
     return [
         Refusal(
             "checksum-mismatch", key, f"version {part.version} has checksum {part.sha256[:12]}",
-            f"{old.parts[key].sha256[:12]}, as in the lock file",
-            "Check whether the vendor republished this version. If so, remove its line from the lock file.",
+            f"{old.parts[key].sha256[:12]}, as before",
+            "If the vendor republished this version, remove its line from the lock file. If it has none, use --force.",
         )
         for key, part in new.parts.items()
         if key in old.parts and "://" in part.source

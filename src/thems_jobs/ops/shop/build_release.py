@@ -28,6 +28,7 @@ from thems_jobs.errors import Refused, ThemsError, Unreachable
 from thems_jobs.ops.shop.additions import Additions
 
 OUR_SOURCE = "this package"
+CHANGED_SUFFIX = ".changed"  # of a file with the URL of a component's download whose checksum has changed
 LAST_BUILD_FILE = "made.json"
 MANIFEST = ".release.json"
 MAX_CANDIDATES = 10  # versions to try per component, newest first, for one that is compatible
@@ -218,9 +219,6 @@ class ReleaseBuilder:
         path.parent.mkdir(parents=True, exist_ok=True)
         return path
 
-    def _get_needs_file(self, key: str) -> Path:
-        return self._download_of(key).with_name("needs.json")
-
     def _choose_version(self, key: str, part: Component, core: str) -> Locked:
         """Return the newest version that the manifest allows and that is not blocked, incompatible or too new."""
         if part.folder:
@@ -264,6 +262,10 @@ class ReleaseBuilder:
         """Return why a version is not eligible now, or ""."""
         if reason := self.old.left_out.get(f"{key} {version}"):
             return f"is blocked: {'its release was rolled back' if reason == lockfile.ROLLED_BACK_REASON else reason}"
+        changed, deployed = self._download_of(key).with_suffix(CHANGED_SUFFIX), self.old.parts.get(key)
+        is_suspect = changed.exists() and changed.read_text() == url and not (deployed and deployed.source == url)
+        if is_suspect and not self.force:
+            return "has changed since its first download, and waits for --force"
         had = self._known(key, version, url)
         wordpress, php, published_at = (had.wordpress, had.php, 0.0) if had else self._read_requirements(key, url)
         if core and sort_key(wordpress) > sort_key(core):
@@ -289,7 +291,7 @@ class ReleaseBuilder:
 
         These are only in the archive, so they are cached to avoid downloading an ineligible version every hour.
         """
-        cache_file, cache = self._get_needs_file(key), dict[str, list[Any]]()
+        cache_file, cache = self._download_of(key).with_name("needs.json"), dict[str, list[Any]]()
         with suppress(FileNotFoundError, ValueError):  # only a cache
             cache = json.loads(cache_file.read_text())
         if url not in cache:
@@ -342,9 +344,9 @@ class ReleaseBuilder:
             if part.source not in self.contents:
                 scope = self._download(key, part.source)
                 if refusals := lockfile.check_checksums(Lock({key: part}), Lock({key: scope})):
-                    # Only the lock file pins a checksum. The next run takes another version as newly published.
-                    for cache in (self.archives.folder / self.last_build_file, self._get_needs_file(key)):
-                        cache.unlink(missing_ok=True)
+                    if self.old.parts.get(key) != part:
+                        self._download_of(key).with_suffix(CHANGED_SUFFIX).write_text(part.source)
+                    (self.archives.folder / self.last_build_file).unlink(missing_ok=True)  # it has the old checksum
                     _raise_refusals(refusals)
         of = {key: self.contents[part.source] for key, part in parts.items()}
         self._check_writable(of)
