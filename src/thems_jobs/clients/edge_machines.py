@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from thems_jobs.clients.certificates import NOT_LOADED
 from thems_jobs.config.certificate_file import parse_certificate
 from thems_jobs.core.edges.edges import Edge
 from thems_jobs.errors import StepFailed, parsing_response
@@ -17,6 +16,7 @@ if TYPE_CHECKING:
 HEALTHY_STATUSES = (["200"], ["204"])
 CERTIFICATE = "/etc/thems-edge/shop.pem"
 STATUS = "http://127.0.0.1:8404/healthz"  # see the role's edge_status_port
+NOT_LOADED = "/run/thems-edge-certificate-not-loaded"  # exists until the reload has succeeded
 REBOOT_REQUIRED = "/run/reboot-required"  # Debian's marker; a reboot removes it
 # Prints the OS, the HTTP(S) listeners, the applied role and digest, whether HTTP and DNS are healthy, the origin's
 # latency, whether a reboot is due, and the certificate if nginx has loaded it.

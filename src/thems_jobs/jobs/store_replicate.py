@@ -209,7 +209,7 @@ def fetch_replica_synced_at(store: Store, bucket: str, segment: str) -> float:
 
 
 def _read_synced_at(primary: ReplicationEndpoint, platform: Platform, store: Store) -> float:
-    """An earlier version wrote it to the marker's bucket."""
+    """Return the time in SYNCED_KEY, or 0. An earlier version wrote it to the marker's bucket."""
     buckets = replication.select_synced_bucket(platform, store), replication.select_marker_bucket(store)
     text = next(filter(None, (primary.read_internal(name, replication.SYNCED_KEY) for name in buckets)), b"")
     return float(text) if text.isdigit() else 0.0

@@ -20,7 +20,8 @@ VM = ("shop-balancer-1", "192.0.2.1")
 def ssh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Ssh:
     for folder in ("certificates", "thems"):
         (tmp_path / folder).mkdir()
-    paths = {"/etc/haproxy": tmp_path, "/etc/thems-edge": tmp_path, certificates.NOT_LOADED: tmp_path / "not-loaded"}
+    paths = dict.fromkeys(("/etc/haproxy", "/etc/thems-edge"), tmp_path)
+    paths |= dict.fromkeys((certificates.NOT_LOADED, edge_machines.NOT_LOADED), tmp_path / "not-loaded")
     return connect_locally(tmp_path, monkeypatch, VM[1], paths)
 
 

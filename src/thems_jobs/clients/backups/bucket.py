@@ -115,7 +115,7 @@ class Bucket:
 
     def remove(self, name: str) -> None:
         """Delete a backup and its metadata, unless Object Lock protects them."""
-        for kind in (BACKUP_SUFFIX, METADATA_SUFFIX):  # what an interruption leaves is never listed again
+        for kind in (BACKUP_SUFFIX, METADATA_SUFFIX):  # an interruption leaves the small one for good
             self._objects.remove(f"{name}{kind}")
 
     def list_files(self, prefix: str, start: str) -> list[str]:

@@ -11,8 +11,6 @@ from socket import socket
 from typing import Any
 from urllib.parse import urlsplit
 
-from tenacity import retry, retry_if_exception_type, stop_after_attempt
-
 from thems_jobs.clients.proxmox import VmRow
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.clients.zabbix import UI_PORT, Zabbix
@@ -146,11 +144,14 @@ def sync_templates(zabbix: Zabbix, runbook_url: str = "") -> bool:
     document = templates.build_export(there, runbook_url)
     if {there.get(name) for name in templates.OWN_TEMPLATES} == {templates.compute_version(document)}:
         return False
+    for _ in range(ATTEMPTS - 1):
+        with suppress(StepFailed):
+            _update_templates(zabbix, document)
+            return True
     _update_templates(zabbix, document)
     return True
 
 
-@retry(retry=retry_if_exception_type(StepFailed), stop=stop_after_attempt(ATTEMPTS), reraise=True)
 def _update_templates(zabbix: Zabbix, document: Mapping[str, Any]) -> None:
     """Import the templates twice, and store their version last, so that the next run finishes an interrupted update.
 
