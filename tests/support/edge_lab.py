@@ -18,6 +18,7 @@ from tests.support.balancer_lab import ROLES, render, role_defaults, write_nginx
 from tests.support.page_cache_lab import NEW_S, SHOP
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
+from thems_jobs.clients.edge_machines import NOT_LOADED
 from thems_jobs.ops.edges import load_cache_lists
 
 VISITOR = "127.0.0.9"
@@ -120,7 +121,7 @@ class Edge:
         """Return a `case` branch for a fake ssh that runs the command $last with this edge's paths."""
         places = {
             "/etc/thems-edge": self.folder, "/etc/thems-baked": self.folder / "baked", "/run/nginx": self.run_folder,
-            "127.0.0.1:8404": f"127.0.0.1:{self.status_port}",
+            "127.0.0.1:8404": f"127.0.0.1:{self.status_port}", NOT_LOADED: self.folder / "not-loaded",
         }  # fmt: skip
         (self.folder / "baked").write_text("edge as-it-should-be\n")
         own = programs / self.address

@@ -68,7 +68,13 @@ class Machine:
 
 @contextmanager
 def machine_with_uploads(
-    home: Path, endpoint: str, newer_secret: str = "", mount_point: Path | None = None, **more: str
+    home: Path,
+    endpoint: str,
+    newer_secret: str = "",
+    mount_point: Path | None = None,
+    *,
+    program: Path | None = None,
+    **more: str,
 ) -> Iterator[Machine]:
     """Run the FUSE mount, with `more` settings. `newer_secret` is a rotated secret that the store does not have yet."""
     folder, settings = mount_point or home / "uploads", home / "uploads.json"
@@ -79,7 +85,7 @@ def machine_with_uploads(
         secret.write_text(newer_secret)
     (home / "uploads.secret.before" if newer_secret else secret).write_text(more.pop("secret", key_of("shop")))
     settings.write_text(json.dumps({**place(endpoint), **more, "secret_file": str(secret)}))
-    with subprocess.Popen([PYTHON, PROGRAM, settings, folder], stdout=sys.stderr) as process:
+    with subprocess.Popen([PYTHON, program or PROGRAM, settings, folder], stdout=sys.stderr) as process:
         try:
             eventually(lambda: os.path.ismount(folder), "the uploads are not mounted", 20)
             yield Machine(folder, guard_in(home))

@@ -21,6 +21,7 @@ from tests.support.loopback_shop import ADMINISTRATOR, LoopbackShop, loopback_sh
 from tests.support.ports import free_port
 from tests.support.smtp_relay import Relay, smtp_relay
 from tests.support.uploads_machines import machine_with_uploads, place, store_of_uploads, way_to
+from tests.support.vm_programs import install_program
 from tests.support.woocommerce import WOOCOMMERCE
 from thems_jobs import resources
 from thems_jobs.clients.shop_check import check_shop
@@ -421,7 +422,6 @@ echo json_encode([basename(wp_get_original_image_path($id)), count(wp_get_attach
 
 
 @NEEDS_FUSE
-@pytest.mark.load_sensitive(reason="the mount caches the original for 10 s, which slow resizing can outlast")
 def test_a_photo_with_ten_sizes_is_sent_once_and_never_read_back(shop: LoopbackShop, tmp_path: Path) -> None:
     asked = list[str]()
 
@@ -429,10 +429,12 @@ def test_a_photo_with_ten_sizes_is_sent_once_and_never_read_back(shop: LoopbackS
         asked.extend(f"{method.decode()} {path.decode()}" for method, path in REQUEST.findall(data))
         return True
 
+    # On a busy host, resizing can outlast the mount's cache of the original.
+    patient = install_program("thems-uploads", tmp_path, {"CONTENT_S = 10.0": "CONTENT_S = 600.0"})
     with (
         store_of_uploads(tmp_path / "s3") as store,
         way_to(store, goes_on) as way,
-        machine_with_uploads(tmp_path / "web", f"http://{way}") as machine,
+        machine_with_uploads(tmp_path / "web", f"http://{way}", program=patient) as machine,
     ):
         shop.configure(uploads={**place(f"http://{store}"), "folder": str(machine.folder)})
         shop.php("wp_upload_dir();")  # creates this month's directory
